@@ -63,6 +63,12 @@ pub(super) fn outage(facts: &Facts, node: &str) -> Vec<Cause> {
     }
 }
 
+/// Returns the names of the unreachable nodes. One list serves all pods of a workload.
+pub(super) fn unreachable_names(facts: &Facts) -> Vec<&str> {
+    let nodes = facts.list(NODES, "", "").unwrap_or_default();
+    nodes.iter().filter(|node| is_unreachable(node)).map(meta::name).collect()
+}
+
 fn is_unreachable(node: &Value) -> bool {
     items(&node["spec"]["taints"]).iter().any(|taint| taint["key"] == UNREACHABLE)
 }

@@ -56,6 +56,9 @@ pub(super) fn explain(facts: &Facts, pod: &Value) -> Explanation {
             ));
             Explanation::new(format!("is on the lost node {node}"), causes)
         }
+        _ if only_seems_ready(facts, pod) => {
+            Explanation::new(format!("is on the lost node {node}"), node::outage(facts, node))
+        }
         _ if is_true(pod, "Ready") => Explanation::fine(format!("is ready on node {node}")),
         _ => {
             let mut causes = node::outage(facts, node);
@@ -78,10 +81,19 @@ fn awaits_replacement(facts: &Facts, pod: &Value) -> bool {
         && !node::outage(facts, text(&pod["spec"]["nodeName"])).is_empty()
 }
 
+/// Returns whether a pod still shows Ready although its node is unreachable.
+pub(super) fn only_seems_ready(facts: &Facts, pod: &Value) -> bool {
+    is_true(pod, "Ready")
+        && node::unreachable_names(facts).contains(&text(&pod["spec"]["nodeName"]))
+}
+
 /// The causes of those pods that are not ready. One pod stands for all in the same state.
 pub(super) fn causes_of_all(facts: &Facts, pods: &[&Value]) -> Vec<Cause> {
     let mut groups: Vec<(String, &Value, usize)> = Vec::new();
-    let is_fine = |pod: &Value| is_true(pod, "Ready") || pod["status"]["phase"] == "Succeeded";
+    let is_fine = |pod: &Value| {
+        (is_true(pod, "Ready") && !only_seems_ready(facts, pod))
+            || pod["status"]["phase"] == "Succeeded"
+    };
     for pod in pods.iter().copied().filter(|pod| !is_fine(pod) || meta::is_deleting(pod)) {
         let state = summary(pod);
         match groups.iter_mut().find(|(known, ..)| *known == state) {

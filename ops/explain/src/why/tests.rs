@@ -212,6 +212,25 @@ fn pods_without_a_node_are_explained_by_their_claims_and_the_scheduler() {
 }
 
 #[test]
+fn a_pod_on_an_unreachable_node_does_not_count_as_ready() {
+    let complete = "metadata: {generation: 1}, spec: {replicas: 1}, status: {observedGeneration: 1, \
+        replicas: 1, updatedReplicas: 1, readyReplicas: 1, availableReplicas: 1}";
+    let deployment = format!("is: Deployment/d, {complete}");
+    let set = format!("is: ReplicaSet/r, of: d, {complete}");
+    let pod = "is: Pod/p, of: r, spec: {nodeName: a}, \
+        status: {conditions: [{type: Ready, status: 'True'}]}";
+    check(&[
+        (&[&deployment, &set, pod, NODE], "is rolled out"),
+        (
+            &[&deployment, &set, pod, UNREACHABLE_NODE],
+            "has 0 of 1 replicas available... | replicaset/r: pod/p: node/a: node a answers neither",
+        ),
+        (&[&set, pod, UNREACHABLE_NODE], "has 0 of 1 pods ready | pod/p: node/a"),
+        (&[pod, UNREACHABLE_NODE], "is on the lost node a | node/a"),
+    ]);
+}
+
+#[test]
 fn workloads_are_explained_by_what_they_own() {
     let status = |fields: &str| {
         format!("metadata: {{generation: 1}}, status: {{observedGeneration: 1, {fields}}}")

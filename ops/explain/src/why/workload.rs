@@ -28,6 +28,15 @@ fn owned<'a>(facts: &'a Facts, kind: Kind, owner: &Value) -> Vec<&'a Value> {
     all.iter().filter(is_owned).collect()
 }
 
+/// Counts the pods that a set's status takes for ready although their nodes are unreachable.
+fn lost_pods(facts: &Facts, set: &Value) -> u64 {
+    if number(&set["status"]["readyReplicas"]) == 0 && number(&set["status"]["numberReady"]) == 0 {
+        return 0;
+    }
+    let pods = owned(facts, PODS, set).into_iter();
+    pods.filter(|pod| !meta::is_deleting(pod) && pod::only_seems_ready(facts, pod)).count() as u64
+}
+
 /// Adds the controller's last attempt, and a cause if the rules have found none.
 fn unfinished(facts: &Facts, object: &Value, state: String, mut causes: Vec<Cause>) -> Explanation {
     let observed = object["status"]["observedGeneration"].as_i64();
@@ -54,13 +63,14 @@ pub(super) fn deployment(facts: &Facts, deployment: &Value) -> Explanation {
         &status["availableReplicas"],
     ]
     .map(number);
+    let mut sets = owned(facts, REPLICA_SETS, deployment);
+    let available = available.saturating_sub(sets.iter().map(|set| lost_pods(facts, set)).sum());
     let is_current = status["observedGeneration"] == meta::generation(deployment);
     if is_current && [all, updated, available] == [wanted; 3] {
         return Explanation::fine(format!(
             "is rolled out, with {available} of {wanted} replicas available"
         ));
     }
-    let mut sets = owned(facts, REPLICA_SETS, deployment);
     let revision = |set: &Value| {
         meta::annotation(set, "deployment.kubernetes.io/revision")?.parse::<u64>().ok()
     };
@@ -120,6 +130,7 @@ pub(super) fn explain_pods(facts: &Facts, set: &Value) -> Explanation {
         _ => [&spec["replicas"], &status["replicas"], &status["readyReplicas"], &spec["replicas"]],
     }
     .map(number);
+    let ready = ready.saturating_sub(lost_pods(facts, set));
     let mut state = format!("has {ready} of {wanted} pods ready");
     let is_current = status["observedGeneration"] == meta::generation(set);
     if is_current && wanted == 0 && set["kind"] == "DaemonSet" {

@@ -1,12 +1,16 @@
-//! The checks of this host: its process, programs, kernel, ports and clock.
+//! The checks of this host: its process, mounts, programs, kernel, rules, ports and clock.
 
 use std::{
     fs,
-    net::IpAddr,
+    io::{self, Read, Write},
+    net::{IpAddr, Ipv4Addr, TcpStream},
+    path::Path,
     process::{Command, Stdio},
+    time::Duration,
 };
 
 use kontiki_base::programs::find;
+use kontiki_membership::server::rejoin::mounts;
 use kontiki_netproxy::pod_network::Mode;
 
 use super::{
@@ -20,12 +24,14 @@ use crate::preflight::{self, Problem, kernel::Kernel};
 /// A check may block.
 pub(super) type HostCheck = fn(&Installation) -> Outcome;
 
-pub(super) const CHECKS: [(&str, HostCheck); 14] = [
+pub(super) const CHECKS: [(&str, HostCheck); 16] = [
     ("process", process),
+    ("mounts", store_mounts),
     ("programs", programs),
     ("cgroups", cgroups),
     ("kernel", kernel),
     ("network", network),
+    ("rules", rules),
     ("ports", ports),
     ("firewall", firewall::check),
     ("network-managers", network_managers::check),
@@ -41,6 +47,7 @@ pub(super) const CHECKS: [(&str, HostCheck); 14] = [
 const OPTIONAL_PROGRAMS: [(&str, &str, &str); 1] = [("mkfs.ext4", "e2fsprogs", "local volumes")];
 /// The port of the service proxy's health checks.
 const PROXY_PORT: u16 = 10256;
+const PROXY_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn read(path: &str) -> Option<String> {
     fs::read_to_string(path).ok().map(|text| text.trim().to_owned())
@@ -59,6 +66,30 @@ fn process(host: &Installation) -> Outcome {
             ),
         )]),
     }
+}
+
+fn store_mounts(host: &Installation) -> Outcome {
+    if host.server.is_none() || host.state.is_none() {
+        return Outcome::Irrelevant;
+    }
+    match mount_findings(&host.data_dir) {
+        Ok(findings) => Outcome::Found(findings),
+        Err(error) => Outcome::Skipped(format!("{error:#}")),
+    }
+}
+
+fn mount_findings(data_dir: &Path) -> anyhow::Result<Vec<Finding>> {
+    let directory = data_dir.display();
+    let finding = |folder: String| {
+        Finding::error(
+            format!("the server waits for its store's disk at {directory}/{folder}"),
+            format!(
+                "mount it; to go on without that disk, remove `mounts` from \
+                 {directory}/member.json and restart the server"
+            ),
+        )
+    };
+    Ok(mounts::missing(data_dir)?.into_iter().map(finding).collect())
 }
 
 fn programs(host: &Installation) -> Outcome {
@@ -155,6 +186,46 @@ fn network_findings(
     off.into_iter().chain(full).collect()
 }
 
+fn runs_proxy(host: &Installation) -> bool {
+    host.state.as_ref().is_none_or(|state| state.cluster.runs(kontiki_config::Component::Proxy))
+}
+
+/// Asks this node's service proxy whether its rules are current.
+fn rules(host: &Installation) -> Outcome {
+    if !host.is_worker || host.process.is_none() || !runs_proxy(host) {
+        return Outcome::Irrelevant;
+    }
+    match proxy_health() {
+        Ok(response) => judge_rules(&response, host.unit()),
+        Err(error) => Outcome::Skipped(format!("port {PROXY_PORT} does not answer: {error}")),
+    }
+}
+
+/// Returns the proxy's response to `/healthz`, up to its status code.
+fn proxy_health() -> io::Result<String> {
+    let address = (Ipv4Addr::LOCALHOST, PROXY_PORT).into();
+    let mut stream = TcpStream::connect_timeout(&address, PROXY_TIMEOUT)?;
+    stream.set_read_timeout(Some(PROXY_TIMEOUT))?;
+    stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+    let mut response = [0; "HTTP/1.1 200".len()];
+    stream.read_exact(&mut response)?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
+}
+
+fn judge_rules(response: &str, unit: &str) -> Outcome {
+    match response {
+        "HTTP/1.1 200" => Outcome::Found(Vec::new()),
+        "HTTP/1.1 503" => Outcome::Found(vec![Finding::error(
+            "this node's rules for Services or policies are not current",
+            format!(
+                "check that it reaches a server and that no other program holds its nftables \
+                 tables; its log says why: journalctl -u {unit} -n 50"
+            ),
+        )]),
+        _ => Outcome::Skipped(format!("port {PROXY_PORT} answers {response:?}")),
+    }
+}
+
 /// Checks that the ports are free. It does not bind them, which could make a starting service fail.
 fn ports(host: &Installation) -> Outcome {
     if host.process.is_some() {
@@ -174,11 +245,7 @@ fn ports(host: &Installation) -> Outcome {
     }
     if host.is_worker {
         wanted.push((any, host.common.kubelet_port, Some("--kubelet-port")));
-        if host
-            .state
-            .as_ref()
-            .is_none_or(|state| state.cluster.runs(kontiki_config::Component::Proxy))
-        {
+        if runs_proxy(host) {
             wanted.push((any, PROXY_PORT, None));
         }
     }
@@ -234,6 +301,31 @@ fn clock(_: &Installation) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::{super::report::lines, *};
+
+    #[test]
+    fn an_awaited_disk_is_named() {
+        let data = tempfile::tempdir().unwrap();
+        assert_eq!(lines(&mount_findings(data.path()).unwrap()), "");
+        fs::write(data.path().join("member.json"), r#"{"mounts": ["store"]}"#).unwrap();
+        let found = lines(&mount_findings(data.path()).unwrap());
+        assert!(
+            found.starts_with("error: the server waits") && found.ends_with("/store"),
+            "{found}"
+        );
+    }
+
+    #[test]
+    fn rules_are_stale_if_the_proxy_says_so() {
+        for (response, expected) in
+            [("HTTP/1.1 200", Some(0)), ("HTTP/1.1 503", Some(1)), ("SSH-2.0", None)]
+        {
+            let count = match judge_rules(response, "kontiki") {
+                Outcome::Found(findings) => Some(findings.len()),
+                _ => None,
+            };
+            assert_eq!(count, expected, "{response}");
+        }
+    }
 
     #[test]
     fn forwarding_and_room_for_connections_are_needed() {

@@ -44,7 +44,7 @@ pub(super) fn findings(list: &MemberStatusList) -> Vec<Finding> {
         let Some(report) = report else {
             findings.push(Finding::error(
                 format!("member {name} is not reachable: {}", problem.as_deref().unwrap_or_default()),
-                format!("start it, or repair its network; if it is gone for good: kontiki member remove {name}"),
+                format!("run `kontiki doctor` on it, and check its power and network; if it is gone for good: kontiki member remove {name}"),
             ));
             continue;
         };
