@@ -29,7 +29,7 @@ use std::{
 use bytes::Bytes;
 pub use converted::ConvertedVersions;
 use custom::CustomResources;
-use kontiki_access::{ObjectReader, authz::node::GatewayCache};
+use kontiki_access::{GatewayCache, ObjectReader};
 use kontiki_api::{
     Catalogue, catalogue,
     schema::{Schema, TypeId},

@@ -15,9 +15,11 @@ pub mod audit;
 pub mod authn;
 pub mod authz;
 pub mod flowcontrol;
+mod gateway_cache;
 mod object_reader;
 pub mod request_info;
 pub mod serving;
 pub mod upgrade;
 
+pub use gateway_cache::GatewayCache;
 pub use object_reader::ObjectReader;

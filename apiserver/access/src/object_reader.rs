@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kontiki_json::Value;
 
-use crate::authz::node::GatewayCache;
+use crate::gateway_cache::GatewayCache;
 
 /// Reads objects from the API server's watch caches. Resources are in the core group, unless a
 /// method says otherwise.

@@ -24,7 +24,6 @@ use kontiki_api::{
 };
 use kontiki_routing::challenges;
 
-pub use self::gateway::GatewayCache;
 use super::{attributes::Attributes, bootstrap_policy, rbac::rule_allows};
 use crate::ObjectReader;
 

@@ -18,10 +18,14 @@ use kontiki_gateway::{
         BackendTlsPolicy, Gateway, GatewayClass, GrpcRoute, HttpRoute, ListenerSet, ReferenceGrant,
     },
 };
-use parking_lot::Mutex;
 
 use super::ingress::decode_naming;
-use crate::{ObjectReader, authz::attributes::Attributes, object_reader::read};
+use crate::{
+    ObjectReader,
+    authz::attributes::Attributes,
+    gateway_cache::{GatewayCache, ReadNamespaces, ResolvedGateways, Sources},
+    object_reader::read,
+};
 
 /// Returns whether a request reads Gateway API objects, which all nodes may do.
 pub(super) fn reads_rules(attributes: &Attributes<'_>) -> bool {
@@ -55,34 +59,6 @@ pub(super) fn needs(attributes: &Attributes<'_>, objects: &dyn ObjectReader) -> 
         || decode_naming::<GrpcRoute>(name, namespace, objects)
             .iter()
             .any(|route| has_object(&gateways.readable_for(&**route, &view)))
-}
-
-/// Keeps the resolved Gateways between requests. All of them are needed, because a conflict with any
-/// other listener can disable the listener that references an object.
-///
-/// Each request compares the JSON that they were resolved from, so no permission outlasts its cause.
-#[derive(Default)]
-pub struct GatewayCache(Mutex<Option<Arc<ResolvedGateways>>>);
-
-pub(super) struct ResolvedGateways {
-    sources: Sources,
-    namespaces: ReadNamespaces,
-    gateways: Gateways,
-    readable: Readable,
-}
-
-/// The JSON of the namespaces whose labels were asked for, or `None` for a missing one.
-type ReadNamespaces = BTreeMap<String, Option<Bytes>>;
-
-/// Everything but namespaces that Gateways are resolved from.
-#[derive(PartialEq)]
-struct Sources {
-    classes: Vec<Bytes>,
-    gateways: Vec<Bytes>,
-    listener_sets: Vec<Bytes>,
-    grants: Vec<Bytes>,
-    policies: Vec<Bytes>,
-    has_pool: bool,
 }
 
 impl GatewayCache {

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use kontiki_api::user::UserInfo;
 use kontiki_json::{Value, json};
 
-use super::{GatewayCache, allows};
-use crate::{ObjectReader, authz::attributes::Attributes};
+use super::allows;
+use crate::{GatewayCache, ObjectReader, authz::attributes::Attributes};
 
 struct Cluster {
     /// The objects, each with the name of its resource.

@@ -91,11 +91,7 @@ mod tests {
     use kontiki_api::user::UserInfo;
     use kontiki_json::json;
 
-    use crate::{
-        ObjectReader,
-        authz::attributes::Attributes,
-        authz::node::{GatewayCache, allows},
-    };
+    use crate::{GatewayCache, ObjectReader, authz::attributes::Attributes, authz::node::allows};
 
     /// Objects by `RESOURCE NAMESPACE/NAME`.
     struct Cluster(BTreeMap<String, Bytes>, GatewayCache);
