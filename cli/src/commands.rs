@@ -230,8 +230,12 @@ fn daemon(
             runtime.shutdown_timeout(BLOCKING_CALLS_MAX);
             crate::agent::allocator::release_freed();
         });
+        return process.end(outcome);
     }
-    process.end(outcome)
+    let outcome = process.end(outcome);
+    // No client waits here, so calls that are merely slow get more time.
+    runtime.shutdown_timeout(BLOCKING_CALLS_MAX * 10);
+    outcome
 }
 
 #[cfg(test)]
