@@ -89,9 +89,15 @@ async fn clear_source(cx: &Context, moving: &mut Moving) -> Result<()> {
 async fn lacks_data(cx: &Context, moving: &Moving) -> Result<bool> {
     let Move { from, to, .. } = &moving.state;
     let name = moving.name().to_owned();
-    let new_length = length(cx, to, File::Image(name.clone())).await?;
-    Ok(new_length.is_none()
-        || new_length < length(cx, from, File::Moved(name)).await.context(NOT_REMOVED)?)
+    let Some(new_length) = length(cx, to, File::Image(name.clone())).await? else {
+        return Ok(true);
+    };
+    match length(cx, from, File::Moved(name)).await {
+        Ok(old_length) => Ok(Some(new_length) < old_length),
+        // By the time the source answers, a kubelet may have extended the image.
+        Err(_) if new_length < objects::image_size(&moving.volume) => Ok(true),
+        Err(error) => Err(error.context(NOT_REMOVED)),
+    }
 }
 
 async fn keep_original(cx: &Context, moving: &mut Moving) -> Result<()> {
@@ -147,15 +153,11 @@ pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {
 
 /// Whether a move has no time limit, because its target may come back with the newest data.
 pub(super) async fn awaits_target(cx: &Context, group: &[Moving]) -> Result<bool> {
-    match group.iter().find(|moving| moving.is_restored(cx)) {
-        Some(restored) => may_answer(cx, &restored.state.to).await,
-        None => Ok(false),
-    }
-}
-
-async fn may_answer(cx: &Context, node: &str) -> Result<bool> {
-    let found = cx.client.find::<Node>("", node).await?;
-    Ok(found.is_some_and(|node| !objects::is_out_of_service(&node)))
+    let Some(restored) = group.iter().find(|moving| moving.is_restored(cx)) else {
+        return Ok(false);
+    };
+    let target = cx.client.find::<Node>("", &restored.state.to).await?;
+    Ok(target.is_some_and(|node| !objects::is_out_of_service(&node)))
 }
 
 /// Whether a restore has brought back a move whose source is gone, or has given up its copy since.
@@ -166,15 +168,20 @@ async fn has_no_way_back(cx: &Context, group: &[Moving]) -> Result<bool> {
     if !(group.iter().all(can_go_on) && awaits_target(cx, group).await?) {
         return Ok(false);
     }
-    if !may_answer(cx, from).await? {
-        // Only a backup could follow, so the target is given up only if it says that it has no image.
-        for moving in group {
-            if !exists(cx, to, File::Image(moving.name().to_owned())).await.unwrap_or(true) {
-                return Ok(false);
-            }
-        }
-        return Ok(true);
+    let answer = has_given_up_data(cx, from, group).await;
+    if answer.is_ok() {
+        return answer;
     }
+    for moving in group {
+        if !exists(cx, to, File::Image(moving.name().to_owned())).await.unwrap_or(true) {
+            return Ok(false);
+        }
+    }
+    // Either node may have the newest data, so the source is awaited until its Node is deleted.
+    cx.client.find::<Node>("", from).await?.map_or(Ok(true), |_| answer)
+}
+
+async fn has_given_up_data(cx: &Context, from: &str, group: &[Moving]) -> Result<bool> {
     let mut lacks_copy = false;
     for moving in group {
         // The sealed file is looked for first, because it may be renamed to an image meanwhile.

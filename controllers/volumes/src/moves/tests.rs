@@ -19,7 +19,8 @@ use kontiki_transfer::{
 use super::*;
 use crate::nodes::Nodes;
 
-/// The files on all nodes, as `NODE/FILE`. With `NODE/short`, the files of that node are shorter.
+/// The files on all nodes, as `NODE/FILE`. With `NODE/short`, the files of that node are shorter,
+/// and with `NODE/off` it does not answer.
 type Files = Arc<Mutex<BTreeSet<String>>>;
 
 async fn kubelet(node: String, files: Files, mut link: Link) -> std::io::Result<()> {
@@ -116,7 +117,8 @@ async fn outcome(to: &str, states: [&str; 2], files: &str) -> (String, String) {
     let nodes = Nodes::with(move |node| {
         let (files, tasks) = shared.clone();
         async move {
-            ensure!(node != "unreachable" && node != "unknown", "no route");
+            let is_off = files.lock().unwrap().contains(&format!("{node}/off"));
+            ensure!(!is_off && node != "unreachable" && node != "unknown", "no route");
             let up = tokio::io::duplex(4096);
             let down = tokio::io::duplex(4096);
             tasks.spawn(TaskKind::logged("kubelet"), kubelet(node, files, Link::new(down.0, up.1)));
@@ -167,7 +169,9 @@ async fn volumes_of_a_pod_end_on_one_node_with_their_data() {
         ("t", ["Switching restored cancel"; 2], half, "ss s/a.img s/b.img t/a.img 0", ""),
         ("t", ["Switching restored cancel"; 2], "s/b.moved t/a.img t/b.img", arrived, ""),
         ("unreachable", ["Switching restored cancel"; 2], "s/b.moved", "unreachableunreachable s/b.moved 1 waits", "no route"),
-        ("t", ["Switching restored sourceless cancel"; 2], "t/a.img t/b.img", arrived, ""),
+        ("t", ["Switching restored sourceless cancel"; 2], "s/off t/a.img t/b.img", "tt s/off t/a.img t/b.img 1", ""),
+        ("t", ["Switching restored cancel"; 2], "s/off t/a.img t/b.img", "tt s/off t/a.img t/b.img 1 waits", "no route"),
+        ("t", ["Switching restored cancel"; 2], "s/off t/a.img", "ss s/off t/a.img 0 waits", "no route"),
         ("t", ["Returning by hand"; 2], "s/a.img s/b.img t/a.img", "ss s/a.img s/b.img t/a.img 1", ""),
         ("unreachable", ["Copying", ""], start, stayed, "no route"),
         ("t", ["Copying unforced", ""], start, stayed, "--force"),
