@@ -334,16 +334,14 @@ impl Service {
             service_health.sync().await;
             self.health.queued(Timestamp::now(), Instant::now());
             self.lag.begin_after(WRITE_ALLOWANCE);
-            let is_full = kernel.needs_full_sync;
-            match kernel.sync(&self.observed, &pending, revision).await {
+            match kernel.sync(&self.observed, &pending, revision, &mut table).await {
                 Ok(()) => {
                     self.health.updated(Timestamp::now());
                     self.lag.end();
                     if let Some(since) = changed_at.take() {
                         METRICS.programming_duration.observe(since.elapsed().as_secs_f64());
                     }
-                    if is_full && self.options.needs_table() {
-                        table.written();
+                    if self.options.needs_table() {
                         self.options.work.set_drops_canaries();
                     }
                     backoff.reset();

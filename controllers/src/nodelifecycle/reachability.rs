@@ -57,7 +57,7 @@ pub(super) fn event(node: &Node, is_lost: bool, is_tainted: bool) -> Option<Even
     match (taints::is_unreachable(node), is_tainted) {
         (false, true) if is_lost => {
             let message =
-                format!("Node {name} answers neither the servers nor other nodes, or has rebooted");
+                format!("Node {name} answers neither the servers nor most nodes, or has rebooted");
             Some(EventNote::warning(node, "NodeUnreachable", message))
         }
         (true, false) => {

@@ -15,7 +15,7 @@ use crate::{
     firewall::Firewall,
     listeners::Listeners,
     metrics::METRICS,
-    nftables::Netlink,
+    nftables::{Netlink, TableCheck},
     observed::{Observed, PendingChanges, zone_of},
     plan::{self, LocalNode, Route},
     policy,
@@ -70,7 +70,7 @@ pub(super) struct KernelState<'a> {
     pub(super) unanswered: conntrack::Schedule,
     table: Table,
     netlink: Netlink,
-    pub(super) needs_full_sync: bool,
+    needs_full_sync: bool,
     nodes: Vec<IpAddr>,
     hairpins: Vec<IpAddr>,
 }
@@ -121,6 +121,7 @@ impl KernelState<'_> {
         observed: &Observed,
         pending: &PendingChanges,
         revision: u64,
+        check: &mut TableCheck,
     ) -> Result<(), ruleset::Error> {
         let started = std::time::Instant::now();
         METRICS.service_changes.inc_by(pending.service_changes);
@@ -170,6 +171,9 @@ impl KernelState<'_> {
             self.table.change(services, &self.hairpins, &self.nodes, &balancers)
         };
         self.commit(changes.transaction).await?;
+        if self.needs_full_sync && self.options.needs_table() {
+            check.written();
+        }
         if self.options.serves_services {
             self.routed.committed(revision, endpoints);
         }

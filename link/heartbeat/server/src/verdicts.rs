@@ -157,7 +157,7 @@ fn log_changes(previous: &MissingNodes, current: &MissingNodes) {
     let before = unreachable(previous);
     let now = unreachable(current);
     for &node in now.difference(&before) {
-        tracing::info!(node, "neither servers nor peers reach the node's machine");
+        tracing::info!(node, "the node's machine is off, cut off or has rebooted");
     }
     for &node in before.difference(&now) {
         tracing::info!(node, "the node's machine no longer counts as unreachable");
