@@ -62,9 +62,9 @@ impl Move {
         if self.cancel {
             ensure!(
                 !stored(&volume, MOVE).is_some_and(is_refused),
-                "claim {key} cannot move back, because only node {node} can have its data. Start \
-                 that node. If it is lost for good, run `kubectl annotate pv {name} {MOVE}-`, also \
-                 for volumes that move with it, delete the Node, and run `kontiki volume recover {node}`"
+                "claim {key} cannot move back, because node {node} may have newer data. The move \
+                 ends when that node runs. If it is lost for good, delete its Node and cancel again; if \
+                 the old node has no copy, `kontiki volume recover` for it says how to go on"
             );
             ensure!(
                 asked.is_none_or(|asked| asked.from == node),

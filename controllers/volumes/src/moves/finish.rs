@@ -109,11 +109,11 @@ async fn keep_original(cx: &Context, moving: &mut Moving) -> Result<()> {
 pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {
     let client = &cx.client;
     let Move { from, to, .. } = group[0].state.clone();
-    if has_no_way_back(cx, group).await? {
+    if may_have_arrived(cx, group).await? {
         for moving in group {
             moving.write(client, Move { cancel: false, ..moving.state.clone() }, None).await?;
         }
-        bail!("node {from} no longer has the data, so the move waits for node {to}");
+        bail!("node {to} may have newer data than node {from}, so the move waits for it");
     }
     for moving in group.iter_mut() {
         if moving.state.phase == Phase::Switching {
@@ -160,37 +160,35 @@ pub(super) async fn awaits_target(cx: &Context, group: &[Moving]) -> Result<bool
     Ok(target.is_some_and(|node| !objects::is_out_of_service(&node)))
 }
 
-/// Whether a restore has brought back a move whose source is gone, or has given up its copy since.
-async fn has_no_way_back(cx: &Context, group: &[Moving]) -> Result<bool> {
+/// Whether a restore has brought back a move whose target may have the newest data by now.
+async fn may_have_arrived(cx: &Context, group: &[Moving]) -> Result<bool> {
     let Move { from, to, .. } = &group[0].state;
     let can_go_on =
         |moving: &Moving| moving.state.phase == Phase::Switching && !moving.volume.is_deleting();
     if !(group.iter().all(can_go_on) && awaits_target(cx, group).await?) {
         return Ok(false);
     }
-    let answer = has_given_up_data(cx, from, group).await;
-    if answer.is_ok() {
-        return answer;
-    }
-    for moving in group {
-        if !exists(cx, to, File::Image(moving.name().to_owned())).await.unwrap_or(true) {
+    let images: Vec<File> =
+        group.iter().map(|moving| File::Image(moving.name().to_owned())).collect();
+    for image in &images {
+        if !exists(cx, to, image.clone()).await.unwrap_or(true) {
             return Ok(false);
         }
     }
-    // Either node may have the newest data, so the source is awaited until its Node is deleted.
-    cx.client.find::<Node>("", from).await?.map_or(Ok(true), |_| answer)
-}
-
-async fn has_given_up_data(cx: &Context, from: &str, group: &[Moving]) -> Result<bool> {
-    let mut lacks_copy = false;
-    for moving in group {
-        // The sealed file is looked for first, because it may be renamed to an image meanwhile.
-        lacks_copy |= !exists(cx, from, File::Moved(moving.name().to_owned())).await?;
-        if exists(cx, from, File::Image(moving.name().to_owned())).await? {
-            return Ok(false);
+    // An unsealed image shows that the move was given up, so only the source can tell.
+    let has_source = cx.client.find::<Node>("", from).await?.is_some();
+    for image in images {
+        match exists(cx, from, image).await {
+            Ok(true) => return Ok(false),
+            Err(error) if has_source => {
+                return Err(
+                    error.context(format!("start node {from}, or delete its Node if it is lost"))
+                );
+            }
+            _ => {}
         }
     }
-    Ok(lacks_copy)
+    Ok(true)
 }
 
 /// Returns a placeholder for a Node that is gone, so that `kontiki volume recover` finds the volume

@@ -167,7 +167,7 @@ async fn volumes_of_a_pod_end_on_one_node_with_their_data() {
         ("unreachable", ["Switching restored"; 2], "s/a.moved", "unreachableunreachable s/a.moved 1 waits", "no route"),
         ("unknown", ["Switching restored"; 2], "s/a.moved s/b.img", returned, "no route"),
         ("t", ["Switching restored cancel"; 2], half, "ss s/a.img s/b.img t/a.img 0", ""),
-        ("t", ["Switching restored cancel"; 2], "s/b.moved t/a.img t/b.img", arrived, ""),
+        ("t", ["Switching restored cancel"; 2], "s/a.moved s/b.moved t/a.img t/b.img", arrived, ""),
         ("unreachable", ["Switching restored cancel"; 2], "s/b.moved", "unreachableunreachable s/b.moved 1 waits", "no route"),
         ("t", ["Switching restored sourceless cancel"; 2], "s/off t/a.img t/b.img", "tt s/off t/a.img t/b.img 1", ""),
         ("t", ["Switching restored cancel"; 2], "s/off t/a.img t/b.img", "tt s/off t/a.img t/b.img 1 waits", "no route"),
