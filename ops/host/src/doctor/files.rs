@@ -67,15 +67,23 @@ fn is_reachable_by_all(path: &Path) -> bool {
 }
 
 pub(super) fn disk(host: &Installation) -> Outcome {
-    let directory = existing_directory(host);
-    match rustix::fs::statvfs(directory) {
-        Ok(disk) => {
-            let bytes =
-                [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-            Outcome::Found(space(directory, bytes, [disk.f_favail, disk.f_files], host.is_worker))
-        }
-        Err(error) => Outcome::Skipped(format!("{}: {error}", directory.display())),
+    let main = existing_directory(host);
+    let stores = ["store", "store/log", "store/state"].map(|name| host.data_dir.join(name));
+    let mut directories = vec![main];
+    directories.extend(stores.iter().map(AsRef::<Path>::as_ref).filter(|path| path.exists()));
+    directories.dedup_by_key(|path| rustix::fs::stat(*path).ok().map(|status| status.st_dev));
+    let mut findings = Vec::new();
+    for directory in directories {
+        let disk = match rustix::fs::statvfs(directory) {
+            Ok(disk) => disk,
+            Err(error) => return Outcome::Skipped(format!("{}: {error}", directory.display())),
+        };
+        let bytes =
+            [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+        let has_pods = host.is_worker && directory == main;
+        findings.extend(space(directory, bytes, [disk.f_favail, disk.f_files], has_pods));
     }
+    Outcome::Found(findings)
 }
 
 /// Checks the free disk space. Bytes and inodes are each given as `[free, total]`.
