@@ -213,6 +213,8 @@ impl Service {
         let nodes = self.feed.objects.nodes.clone();
         let mtu = self.pod_mtu.clone();
         let is_suspected = self.is_suspected.clone();
+        let lag = Lag::default();
+        self.options.work.add_rule_lag(&lag);
         tasks.spawn_permanent("pod network", options, move |options, tasks| {
             let mut network = pod_network::Service::new(
                 options,
@@ -221,6 +223,7 @@ impl Service {
                 mtu.clone(),
             );
             network.is_suspected = is_suspected.clone();
+            network.lag = lag.clone();
             network.run(tasks)
         });
     }
@@ -306,6 +309,10 @@ impl Service {
                 () = table.changed() => {
                     kernel.reset();
                     self.observed.mark_all_changed();
+                    continue;
+                }
+                () = kernel.fallback.changed() => {
+                    kernel.sync_fallback(&self.observed).await;
                     continue;
                 }
                 () = self.observed.changed() => {}

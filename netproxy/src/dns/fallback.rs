@@ -21,7 +21,7 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kontiki_base::errors::error_chain;
 
-use crate::{command, observed::is_ready, plan::Family, routes, tables};
+use crate::{command, nftables::TableCheck, observed::is_ready, plan::Family, routes, tables};
 
 const TABLE: &str = tables::DNS;
 
@@ -172,6 +172,7 @@ pub async fn is_active() -> bool {
 pub struct Rules {
     written: Option<Fallback>,
     has_failed: bool,
+    check: Option<TableCheck>,
 }
 
 impl Rules {
@@ -180,7 +181,12 @@ impl Rules {
         if self.written.as_ref() == Some(&wanted) {
             return;
         }
-        let result = command::run("nft", &["-f", "-"], &wanted.rules()).await;
+        let text = wanted.rules();
+        let result = command::run("nft", &["-f", "-"], &text).await;
+        // Chains without rules are left out of the table.
+        let has_input = result.is_ok() && text.contains("hook input");
+        self.check = has_input.then(|| TableCheck::new(TABLE, "input"));
+        self.check.iter_mut().for_each(TableCheck::written);
         if let (Err(error), false) = (&result, self.has_failed) {
             tracing::warn!(
                 "pods of this node cannot resolve names while it restarts: {}",
@@ -189,6 +195,13 @@ impl Rules {
         }
         self.has_failed = result.is_err();
         self.written = result.is_ok().then_some(wanted);
+    }
+
+    /// Returns when another program has changed the rules, so that they need a write. Cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        let Some(check) = &mut self.check else { return std::future::pending().await };
+        check.changed().await;
+        self.written = None;
     }
 }
 

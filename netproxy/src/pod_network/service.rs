@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kontiki_api::pod_network::MODE_ANNOTATION;
 use kontiki_base::{errors::error_chain, tasks::Tasks};
 use kontiki_client::{Client, ObjectKey, Store};
+use kontiki_heartbeat::Lag;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep_until, timeout},
@@ -29,6 +30,8 @@ use crate::{annotation::Annotation, command, nftables::TableCheck, plan::Family,
 /// How often everything is checked, because other programs may change it, and routes disappear when a
 /// link goes down. It is kube-proxy's sync period.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause after a failed write of the table, which is too short to cost the node its addresses.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 /// How long the loop waits for a server when it reports a problem.
 const REPORT_MAX: Duration = Duration::from_secs(5);
@@ -77,6 +80,8 @@ pub struct Service {
     nodes: Store<Node>,
     mtu: watch::Sender<Option<u32>>,
     pub(crate) is_suspected: watch::Sender<bool>,
+    /// How long the table could not be written.
+    pub(crate) lag: Lag,
     written: Written,
     /// The ConfigMap with the mode, which exists if the mode was changed.
     settings: Store<ConfigMap>,
@@ -117,6 +122,7 @@ impl Service {
             nodes,
             mtu,
             is_suspected: watch::Sender::new(false),
+            lag: Lag::default(),
             written: Written::default(),
             settings,
             mode,
@@ -170,7 +176,9 @@ impl Service {
             if self.written.rules != former_rules {
                 table.written();
             }
-            let check_at = Instant::now() + CHECK_INTERVAL;
+            let is_current = self.lag.elapsed().is_zero();
+            let check_at =
+                Instant::now() + if is_current { CHECK_INTERVAL } else { RETRY_INTERVAL };
             // Network managers delete other programs' routes and rules when they start.
             let mut rule_change = std::pin::pin!(next(rules.as_ref().ok()));
             loop {

@@ -59,7 +59,7 @@ pub(super) struct KernelState<'a> {
     options: &'a Options,
     policies: &'a policy::Observed,
     routed: &'a Routed,
-    fallback: fallback::Rules,
+    pub(super) fallback: fallback::Rules,
     firewall: Firewall,
     pub(super) listeners: Listeners,
     offers: Offers,
@@ -251,7 +251,7 @@ impl KernelState<'_> {
         }
     }
 
-    async fn sync_fallback(&mut self, observed: &Observed) {
+    pub(super) async fn sync_fallback(&mut self, observed: &Observed) {
         if let Some(fallback) = choose_fallback(self.options, observed, self.policies) {
             self.fallback.write(fallback).await;
         }

@@ -138,13 +138,15 @@ impl Service {
             is_encrypted: plan.routes.are_encrypted(),
         };
         let text = rules.text();
-        if text == self.written.rules {
+        if text != self.written.rules
+            && let Err(error) = command::run("nft", &["-f", "-"], &text).await
+        {
+            self.lag.begin();
+            errors.push(Error::Rules(error));
             return;
         }
-        match command::run("nft", &["-f", "-"], &text).await {
-            Ok(_) => self.written.rules = text,
-            Err(error) => errors.push(Error::Rules(error)),
-        }
+        self.written.rules = text;
+        self.lag.end();
     }
 
     /// Removes tunnels that an earlier plan or process has left.
