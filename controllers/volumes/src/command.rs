@@ -63,8 +63,7 @@ impl Move {
             ensure!(
                 !stored(&volume, MOVE).is_some_and(is_refused),
                 "claim {key} cannot move back, because node {node} may have newer data. The move \
-                 ends when that node runs. If it is lost for good, delete its Node and cancel again; if \
-                 the old node has no copy, `kontiki volume recover` for it says how to go on"
+                 ends when that node runs. If it is lost for good, delete its Node and cancel again"
             );
             ensure!(
                 asked.is_none_or(|asked| asked.from == node),

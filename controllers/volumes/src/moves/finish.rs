@@ -128,18 +128,9 @@ pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {
         group.iter().filter(|moving| moving.state.phase == Phase::Returning).cloned().collect();
     sleep(SETTLE).await;
     pods::delete_waiting(client, &returning, &to).await?;
-    for moving in group.iter_mut().filter(|moving| moving.state.phase == Phase::Returning) {
-        let volume = moving.name().to_owned();
-        if !exists(cx, &from, File::Moved(volume.clone())).await?
-            && !exists(cx, &from, File::Image(volume)).await?
-        {
-            // Only a copy by hand can help now, and it may be incomplete.
-            keep_original(cx, moving).await?;
-        }
-    }
-    for moving in &returning {
-        cx.nodes.run(&from, Task::Unseal { volume: moving.name().to_owned() }, &|_| ()).await?;
-    }
+    unseal(cx, &from, group).await.with_context(|| {
+        format!("if node {from} or its copy is lost, stop waiting and run `kontiki volume recover {from}`")
+    })?;
     for moving in group {
         let cleared = clear_target(cx, moving).await;
         moving.end(client).await?;
@@ -147,6 +138,22 @@ pub(super) async fn give_up(cx: &Context, group: &mut [Moving]) -> Result<()> {
             tracing::info!(volume = moving.name(), "a copy may be left on node {to}: {error:#}");
             clear_target_later(cx.clone(), moving.clone());
         }
+    }
+    Ok(())
+}
+
+async fn unseal(cx: &Context, from: &str, group: &mut [Moving]) -> Result<()> {
+    for moving in group.iter_mut().filter(|moving| moving.state.phase == Phase::Returning) {
+        let volume = moving.name().to_owned();
+        if !exists(cx, from, File::Moved(volume.clone())).await?
+            && !exists(cx, from, File::Image(volume)).await?
+        {
+            // Only a copy by hand can help now, and it may be incomplete.
+            keep_original(cx, moving).await?;
+        }
+    }
+    for moving in group.iter().filter(|moving| moving.state.phase == Phase::Returning) {
+        cx.nodes.run(from, Task::Unseal { volume: moving.name().to_owned() }, &|_| ()).await?;
     }
     Ok(())
 }
