@@ -184,9 +184,11 @@ impl Rules {
         let text = wanted.rules();
         let result = command::run("nft", &["-f", "-"], &text).await;
         // Chains without rules are left out of the table.
-        let has_input = result.is_ok() && text.contains("hook input");
-        self.check = has_input.then(|| TableCheck::new(TABLE, "input"));
-        self.check.iter_mut().for_each(TableCheck::written);
+        if result.is_ok() && text.contains("hook input") {
+            self.check.get_or_insert_with(|| TableCheck::new(TABLE, "input")).written();
+        } else {
+            self.check = None;
+        }
         if let (Err(error), false) = (&result, self.has_failed) {
             tracing::warn!(
                 "pods of this node cannot resolve names while it restarts: {}",

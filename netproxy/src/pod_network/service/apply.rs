@@ -7,6 +7,7 @@ use super::{Error, Outputs, Service};
 use crate::{
     annotation::Annotation,
     command,
+    health::WRITE_ALLOWANCE,
     plan::Family,
     pod_network::{
         Mode, Options,
@@ -138,6 +139,7 @@ impl Service {
             is_encrypted: plan.routes.are_encrypted(),
         };
         let text = rules.text();
+        self.lag.begin_after(WRITE_ALLOWANCE);
         if text != self.written.rules
             && let Err(error) = command::run("nft", &["-f", "-"], &text).await
         {
