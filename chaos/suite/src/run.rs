@@ -72,9 +72,6 @@ pub(crate) fn run(
 fn execute(testbed: &Arc<Testbed>, plan: &Plan, tasks: &Tasks) -> Result<()> {
     testbed.history().workloads = plan.scenario.workloads;
     // Until the workloads are healthy, no request has to succeed.
-    if plan.scenario.check_leaks {
-        warm_up(testbed)?;
-    }
     testbed.history().began = f64::MAX;
     let mut planned = plan.scenario.steps.iter().flatten();
     if planned
@@ -86,6 +83,9 @@ fn execute(testbed: &Arc<Testbed>, plan: &Plan, tasks: &Tasks) -> Result<()> {
     workloads::start(testbed, plan.seed, &plan.scenario, tasks)?;
     testbed.until("the workloads to start", || recovered(&testbed.history(), 0.0))?;
     settle(testbed)?;
+    if plan.scenario.check_leaks {
+        warm_up(testbed)?;
+    }
     testbed.history().began = testbed.now();
     testbed.progress.log("the workloads are running");
     let mut random = StdRng::seed_from_u64(plan.seed);
