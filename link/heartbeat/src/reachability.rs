@@ -11,7 +11,7 @@ pub enum NodeReachability {
     /// evidence is unclear. A node whose kubelet sends no heartbeats is always overdue.
     Overdue { since: Instant },
     /// The machine sends no heartbeats, and replies to the probes of neither servers nor peers.
-    /// Or it has lost its rules, as in a reboot; then `since` advances with each reply.
+    /// Or it has lost its rules or most of its peers; then `since` follows the present.
     Unreachable { since: Instant },
 }
 
