@@ -323,8 +323,11 @@ impl Running {
         let credentials = self.base.identities.node.clone();
         let tls = tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?;
         let faults = vec![is_starting, self.base.store.isolation(), self.is_feed_behind.clone()];
+        let (remote, steering) =
+            Client::steered(lists.fallback.clone(), lists.fallback.servers(), tls.clone());
+        tunnels::steer(steering, &identity, &self.component_tasks);
         let client = own.with_fallback(Fallback {
-            client: Client::remote_with(lists.fallback.clone(), tls.clone()),
+            client: remote,
             servers: lists.fallback,
             is_isolated: early_agent::any_of(faults, &self.component_tasks),
         });

@@ -67,6 +67,7 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "partial-one-way-link",
     "partial-one-way-peers",
     "partial-open-files",
+    "partial-paused-after-outage",
     "partial-paused-follower",
     "partial-paused-leader",
     "partial-paused-worker",

@@ -16,7 +16,7 @@ use kontiki_membership::{
 use kontiki_upgrade::Process;
 use tokio::sync::watch;
 
-use super::node::NodeIdentity;
+use super::{node::NodeIdentity, tunnels};
 
 pub(super) struct Member {
     pub(super) identity: NodeIdentity,
@@ -34,10 +34,13 @@ pub(super) async fn join(
     let servers = ServerList::new(node.state.servers.clone());
     let join = config.join.clone();
     let size = servers.size.clone();
-    servers.update(servers::with_join(&node.state.servers, join.as_deref()));
     let tls = tls::renewable_client_config(&node.roots, &node.client, &[b"h2"])?;
-    let client = Client::remote_with(servers.clone(), tls);
-    node.follow_settings(servers::cluster_settings(&client).await, &directory)?;
+    servers.update(servers::with_join(&node.state.servers, join.as_deref()));
+    // There are no heartbeats yet, so this request leaves a slow server by its own timeouts.
+    let settings =
+        servers::cluster_settings(&Client::remote_with(servers.clone(), tls.clone())).await;
+    node.follow_settings(settings, &directory)?;
+    let (client, steering) = Client::steered(servers.clone(), node.state.servers.clone(), tls);
     let addresses = node.addresses(config).await?;
     let (known, followed) = watch::channel(node.state.servers.clone());
     let mut state = node.state.clone();
@@ -60,6 +63,7 @@ pub(super) async fn join(
         is_server: false,
         store_dir: None,
     };
+    tunnels::steer(steering, &identity, tasks);
     Ok(Member { identity, client, credentials: node.client, servers: followed })
 }
 

@@ -9,6 +9,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::Credentials,
 };
+use kontiki_client::Steering;
 use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_tunnel::{
     Channels, Destinations,
@@ -21,6 +22,7 @@ use tokio::{
 
 use super::{allocator, node::NodeIdentity};
 
+const STEERING: TaskKind = TaskKind::vital("choice of a server");
 const TUNNELS: TaskKind = TaskKind::vital("tunnels");
 
 /// Starts a thread that keeps a tunnel open to each witness and to each server currently in
@@ -48,6 +50,11 @@ pub(crate) fn start(
         }
     });
     Ok(())
+}
+
+/// Lets the node's heartbeats choose the server of its client. Call this before they start.
+pub(crate) fn steer(steering: Steering, identity: &NodeIdentity, tasks: &Tasks) {
+    tasks.spawn_loop(STEERING, Box::pin(steering.run(identity.heartbeats.standings())));
 }
 
 fn run(

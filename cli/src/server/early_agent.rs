@@ -148,7 +148,8 @@ async fn start_alone(
         store_dir: None,
         size: list.size.clone(),
     };
-    let client = connect(list.clone());
+    let (client, steering) = Client::steered(list.clone(), others.clone(), tls.clone());
+    tunnels::steer(steering, &identity, tasks);
     let (known, followed) = watch::channel(others);
     servers::follow(client.clone(), tasks, move |found| {
         let others = without(found, own);

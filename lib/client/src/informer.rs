@@ -30,8 +30,8 @@ use crate::{
 /// Maximum length of a line of a watch: the largest object with its frame.
 const WATCH_LINE_MAX: usize = 8 << 20;
 
-/// The range of the watch timeout, which rebalances watches between servers. The timeout is random,
-/// so that nodes that connected together do not renew their watches together.
+/// The range of the watch timeout. It is random, so that nodes that connected together do not
+/// renew their watches together.
 const WATCH_SECONDS: std::ops::Range<u32> = 1800..3600;
 
 const RETRY_FIRST: Duration = Duration::from_millis(50);

@@ -37,5 +37,5 @@ pub use named_watch::NamedWatch;
 pub use object_key::ObjectKey;
 pub use renewals::Renewals;
 pub use store::{Change, Store};
-pub use transport::{ConnectOptions, Proxy, Route, ServerList};
+pub use transport::{ConnectOptions, Proxy, Route, ServerList, Standing, Standings, Steering};
 pub use unreadable::Unreadable;

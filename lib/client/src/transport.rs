@@ -1,25 +1,26 @@
 //! Mutual TLS with fail-over between the servers of a cluster.
 //!
-//! Requests go to one server over one HTTP/2 connection until it fails, and then to the next. The
+//! Requests go to one server over one HTTP/2 connection until it fails, and then to another. The
 //! connection is probed, because a server that lost power closes nothing: a dead connection is
-//! detected within 1.5 s, even if it only has idle watches. [`timeouts`] has the limits.
+//! detected within 1.5 s, even if it only has idle watches. [`timeouts`] has the limits. Nodes
+//! leave a server that is only slow by [`steering`].
 //!
 //! A server has also failed if it answers 503, or 401: with a wrong clock it takes valid credentials
 //! for expired ones.
 
+mod connections;
 mod connector;
 mod overload;
 mod probes;
 mod route;
+mod server_list;
+mod steering;
 mod timeouts;
 
 use std::{
     future::Future,
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -28,61 +29,19 @@ use http::{Method, Request, Response, StatusCode, Uri, uri::Scheme};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use kontiki_base::tls::{self, Identity, Roots};
-use parking_lot::RwLock;
 pub use route::{Proxy, Route};
+pub use server_list::{ServerList, Standing, Standings};
+pub use steering::Steering;
 use tokio_rustls::TlsConnector;
 
 use self::{
-    connector::{Pool, pool},
+    connections::Connections,
+    connector::{Connector, Patience, Pool},
     timeouts::{AdaptiveTimeouts, LEVELS},
 };
-use crate::{Body, Client, ClusterSize, client::NoRetries, failures::Failures, metrics::counted};
+use crate::{Body, Client, client::NoRetries, failures::Failures, metrics::counted};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
-
-/// The `host:port` of every server. Shared, and replaceable during requests.
-#[derive(Clone, Debug)]
-pub struct ServerList {
-    servers: Arc<RwLock<Vec<String>>>,
-    preferred: Arc<AtomicUsize>,
-    /// Connections are probed less often in large clusters.
-    pub size: ClusterSize,
-}
-
-impl ServerList {
-    /// A list whose first server is chosen at random, to spread clients.
-    pub fn new(servers: Vec<String>) -> ServerList {
-        let preferred = rand::random_range(0..servers.len().max(1));
-        ServerList {
-            servers: Arc::new(RwLock::new(servers)),
-            preferred: Arc::new(AtomicUsize::new(preferred)),
-            size: ClusterSize::default(),
-        }
-    }
-
-    pub fn servers(&self) -> Vec<String> {
-        self.servers.read().clone()
-    }
-
-    /// Replaces the list. An empty one is ignored, since no request could succeed with it.
-    pub fn update(&self, servers: Vec<String>) {
-        if !servers.is_empty() {
-            *self.servers.write() = servers;
-        }
-    }
-
-    /// All servers, the current one first.
-    fn in_order(&self) -> Vec<(usize, String)> {
-        let servers = self.servers.read();
-        let first = self.preferred.load(Ordering::Relaxed) % servers.len().max(1);
-        let indices = (0..servers.len()).map(|i| (first + i) % servers.len());
-        indices.map(|i| (i, servers[i].clone())).collect()
-    }
-
-    fn prefer(&self, index: usize) {
-        self.preferred.store(index, Ordering::Relaxed);
-    }
-}
 
 /// How to connect to a cluster.
 #[derive(Clone, Debug)]
@@ -102,7 +61,7 @@ impl Client {
 
     /// [`Client::remote`] with a given TLS configuration, for HTTP/2.
     pub fn remote_with(servers: ServerList, config: rustls::ClientConfig) -> Client {
-        Client::assemble(servers, config, Route::default())
+        Client::new(FailOver::new(servers, config, Route::default()))
     }
 
     /// [`Client::remote`] over a route that may not support HTTP/2.
@@ -110,16 +69,21 @@ impl Client {
         let protocols: &[&[u8]] = if route.is_direct() { &[b"h2"] } else { &[b"h2", b"http/1.1"] };
         let config = tls::client_config(&options.roots, options.identity.as_ref(), protocols)?;
         let config = route.configure(config);
-        Ok(Client::assemble(options.servers, config, route))
+        Ok(Client::new(FailOver::new(options.servers, config, route)))
     }
 
-    fn assemble(servers: ServerList, config: rustls::ClientConfig, route: Route) -> Client {
-        let tls = TlsConnector::from(Arc::new(config));
-        let route = Arc::new(route);
-        let timeouts = Arc::new(AdaptiveTimeouts::new(servers.clone()));
-        let pool = |level| pool(tls.clone(), route.clone(), timeouts.clone(), level);
-        let pools = (0..LEVELS.len()).map(pool).collect();
-        Client::new(FailOver { pools, timeouts, servers, route })
+    /// [`Client::remote_with`] for a node that sends heartbeats. It waits for a server whose
+    /// machine is alive, until the steering leaves that server. `recipients` get the first heartbeats.
+    pub fn steered(
+        servers: ServerList,
+        recipients: Vec<String>,
+        config: rustls::ClientConfig,
+    ) -> (Client, Steering) {
+        // The first watches are opened before the first heartbeat.
+        let unheard = recipients.into_iter().map(|server| (server, Standing::Late));
+        servers.set_standings(unheard.collect());
+        let transport = FailOver::new(servers, config, Route::default());
+        (Client::new(transport.clone()), Steering(transport))
     }
 }
 
@@ -128,6 +92,9 @@ impl Client {
 struct FailOver {
     /// One connection pool per timeout level, because a pool's timeouts are fixed.
     pools: Arc<[Pool]>,
+    /// The pool for servers that get this node's heartbeats.
+    steered_pool: Arc<Pool>,
+    connections: Arc<Connections>,
     timeouts: Arc<AdaptiveTimeouts>,
     servers: ServerList,
     route: Arc<Route>,
@@ -156,6 +123,29 @@ impl tower::Service<Request<Body>> for FailOver {
 }
 
 impl FailOver {
+    fn new(servers: ServerList, config: rustls::ClientConfig, route: Route) -> FailOver {
+        let connector = Connector {
+            tls: TlsConnector::from(Arc::new(config)),
+            route: Arc::new(route),
+            timeouts: Arc::new(AdaptiveTimeouts::new(servers.clone())),
+            connections: Arc::default(),
+            patience: Patience::Steered,
+        };
+        let pool =
+            |level| Connector { patience: Patience::Level(level), ..connector.clone() }.pool();
+        let pools = (0..LEVELS.len()).map(pool).collect();
+        let steered_pool = Arc::new(connector.clone().pool());
+        let Connector { route, timeouts, connections, .. } = connector;
+        FailOver { pools, steered_pool, connections, timeouts, servers, route }
+    }
+
+    fn pool_for(&self, server: &str) -> &Pool {
+        match self.servers.standing(server) {
+            Some(_) => &self.steered_pool,
+            None => &self.pools[self.timeouts.level()],
+        }
+    }
+
     async fn send(
         &self,
         parts: &http::request::Parts,
@@ -166,8 +156,8 @@ impl FailOver {
         let mut unauthorized = None;
         let servers = self.servers.in_order();
         let last = servers.len().saturating_sub(1);
-        let pool = &self.pools[self.timeouts.level()];
-        for (attempt, (index, server)) in servers.into_iter().enumerate() {
+        for (attempt, server) in servers.into_iter().enumerate() {
+            let pool = self.pool_for(&server);
             let request = addressed(parts, &server, &self.route, body.clone())?;
             match counted(&server, parts.method.clone(), pool.request(request)).await {
                 Ok(response) if response.status() == StatusCode::UNAUTHORIZED => {
@@ -179,7 +169,10 @@ impl FailOver {
                         failures.add(&server, "not ready");
                         continue;
                     }
-                    self.servers.prefer(index);
+                    // A slow response of the first server must not undo a move.
+                    if attempt > 0 {
+                        self.servers.prefer(&server);
+                    }
                     return Ok(response);
                 }
                 Err(error) => {
@@ -188,7 +181,10 @@ impl FailOver {
                     if !never_sent && !repeatable {
                         // It may have been executed, so the caller decides. Later requests use the
                         // next server.
-                        self.servers.prefer(index + 1);
+                        if attempt > 0 {
+                            self.servers.prefer(&server);
+                        }
+                        self.servers.leave(&server);
                         return Err(failures.into());
                     }
                 }
@@ -226,21 +222,4 @@ fn addressed(
     *request.headers_mut() = parts.headers.clone();
     request.headers_mut().extend(route.headers.clone());
     Ok(request)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn current_server_comes_first() {
-        let list = ServerList::new(vec!["a:1".into(), "b:1".into(), "c:1".into()]);
-        list.prefer(2);
-        let order: Vec<String> = list.in_order().into_iter().map(|(_, s)| s).collect();
-        assert_eq!(order, ["c:1", "a:1", "b:1"]);
-        list.update(vec![]);
-        assert_eq!(list.servers().len(), 3);
-        list.update(vec!["d:1".into()]);
-        assert_eq!(list.in_order(), [(0, "d:1".to_owned())]);
-    }
 }

@@ -2,6 +2,7 @@
 
 mod answers;
 mod progress;
+mod standings;
 
 use std::{
     collections::VecDeque,
@@ -10,11 +11,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use kontiki_client::Standings;
 use kontiki_tunnel::{Channel, ChannelError, Channels};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::sleep};
 
-use self::{answers::LatestResponses, progress::Progress};
+use self::{answers::LatestResponses, progress::Progress, standings::Silences};
 use crate::{
     WorkTracker,
     fencing::{BootTime, Collector, Deadlines},
@@ -34,6 +36,8 @@ const ANSWER_DELAY_MAX: Duration = Duration::from_millis(250);
 pub struct Heartbeats {
     latest: watch::Sender<Heartbeat>,
     answers: Arc<Mutex<LatestResponses>>,
+    silences: Arc<Mutex<Silences>>,
+    standings: watch::Sender<Standings>,
     promises: Collector,
     progress: Progress,
     work: Arc<OnceLock<Arc<WorkTracker>>>,
@@ -52,6 +56,8 @@ impl Heartbeats {
                 work: None,
             }),
             answers: Arc::default(),
+            silences: Arc::default(),
+            standings: watch::Sender::default(),
             promises: Collector::default(),
             progress: Progress::default(),
             work: Arc::default(),
@@ -64,6 +70,11 @@ impl Heartbeats {
     /// answers them, and the controller that judges nodes knows of them.
     pub fn replaces_lease(&self) -> watch::Receiver<bool> {
         self.replaces_lease.subscribe()
+    }
+
+    /// Returns how each server answers in comparison with the others.
+    pub fn standings(&self) -> watch::Receiver<Standings> {
+        self.standings.subscribe()
     }
 
     /// Makes the heartbeats report the node's work, and returns the tracker that they read.
@@ -103,8 +114,15 @@ impl Heartbeats {
     /// Produces heartbeats for `servers` and their witnesses until the future is dropped.
     pub async fn run(self, servers: watch::Receiver<Vec<String>>) {
         let mut prober = Prober::open();
+        let mut previous_beat = Instant::now();
         loop {
+            let now = Instant::now();
+            let has_majority = self.answers.lock().have_majority(now - previous_beat, now);
+            previous_beat = now;
             let interval = self.beat(&mut prober, &servers);
+            let standings =
+                self.silences.lock().end_beat(&servers.borrow(), interval, has_majority);
+            publish(&self.standings, standings);
             sleep(interval).await;
         }
     }
@@ -121,7 +139,7 @@ impl Heartbeats {
         if let Some(work) = self.work.get() {
             work.set_judged_stale(answers.find_rules_stale());
         }
-        publish(&self.replaces_lease, answers.have_majority(now) && answers.servers_judge_nodes());
+        publish(&self.replaces_lease, answers.vouch_for_node(now) && answers.servers_judge_nodes());
         let recipients = servers.borrow().iter().cloned().chain(answers.witnesses()).collect();
         publish(&self.recipients, recipients);
         answers.interval()
@@ -144,6 +162,7 @@ impl Heartbeats {
                 answer = channel.receiver.receive::<HeartbeatResponse>() => {
                     let answer = answer?;
                     let Some(sent) = unanswered.pop_front() else { return Ok(()) };
+                    self.silences.lock().record_answer(&channel.peer);
                     let interval = self.record(sent, answer);
                     channel.watchdog.feed(interval * 2 + ANSWER_DELAY_MAX);
                 }

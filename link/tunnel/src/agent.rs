@@ -1,11 +1,12 @@
 //! The agent's side: keeps a tunnel open to every API server.
 //!
 //! A tunnel is replaced when it is lost, before the node's certificate expires, and when its
-//! [`Watchdog`] is not fed, because after a partition TCP's backoff can last as long as the
-//! partition did. The old tunnel is used until the new tunnel is open, and its connections continue
-//! until they end.
+//! [`Watchdog`] is not fed and packets get lost, because after a partition TCP's backoff can last
+//! as long as the partition did. The old tunnel is used until the new tunnel is open, and its
+//! connections continue until they end.
 
 mod open;
+mod socket;
 
 use std::{
     collections::BTreeMap, convert::Infallible, net::SocketAddr, pin::pin, sync::Arc,
@@ -29,11 +30,12 @@ use rustls::pki_types::UnixTime;
 use tokio::{
     net::TcpStream,
     sync::watch,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 
+use self::{open::Opened, socket::SendQueue};
 use super::{
     Channel, Channels, ConnectError, Destinations, STREAM_WINDOW_BYTES, STREAMS_MAX,
     TUNNEL_WINDOW_BYTES,
@@ -52,6 +54,9 @@ const SERVERS_MAX: usize = 16;
 const PACE_MIN: Duration = Duration::from_millis(500);
 /// How long a new tunnel may take to feed the watchdog.
 const FIRST_FEED_MAX: Duration = Duration::from_secs(5);
+/// How long a tunnel may be stalled while its packets are acknowledged. The server is probably
+/// slow, and a handshake would slow it further; but a proxy on the way may also have lost it.
+const ACKNOWLEDGED_STALL_MAX: Duration = Duration::from_secs(30);
 /// Time limit of a connection to a pod: one lost packet is sent again after a second.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Idle time after which a connection is closed: the kubelet's limit of streams.
@@ -152,19 +157,20 @@ impl Service {
     /// Keeps a tunnel to one server.
     async fn keep(self: Arc<Self>, server: String, stop: CancellationToken, tasks: Tasks) {
         let watchdog = Watchdog::default();
-        let mut upgraded = self.open(&server, &watchdog).await;
+        let mut opened = self.open(&server, &watchdog).await;
         loop {
+            let (upgraded, queue) = opened;
             let retire = stop.child_token();
             let _retired_when_replaced = retire.clone().drop_guard();
             let link = Link { server: server.clone(), watchdog: watchdog.clone(), retire };
             let serving = self.clone().serve(upgraded, link, tasks.clone());
             let tunnel = tasks.spawn_infallible(TUNNEL, serving);
             let next = tokio::select! { biased;
-                next = self.open_when_stalled(&server, &watchdog) => Some(next),
+                next = self.open_when_stalled(&server, &watchdog, &queue) => Some(next),
                 _ = tunnel => None,
                 () = sleep(self.renew_after(UnixTime::now())) => None,
             };
-            upgraded = match next {
+            opened = match next {
                 Some(next) => next,
                 None => {
                     Backoff::new(open::RETRY_FIRST, open::RETRY_FIRST).wait().await;
@@ -176,12 +182,21 @@ impl Service {
 
     /// Waits for the watchdog to expire, and then opens a replacement tunnel. Feeding the watchdog
     /// cancels the attempt and restarts the wait.
-    async fn open_when_stalled(&self, server: &str, watchdog: &Watchdog) -> Upgraded {
+    async fn open_when_stalled(
+        &self,
+        server: &str,
+        watchdog: &Watchdog,
+        queue: &SendQueue,
+    ) -> Opened {
         let mut fed = watchdog.0.subscribe();
         let mut limit = fed.borrow().map(|limit| limit.max(FIRST_FEED_MAX));
         loop {
             let replacing = async move {
                 sleep(limit?).await;
+                let stalled = Instant::now();
+                while !queue.is_stuck() && stalled.elapsed() < ACKNOWLEDGED_STALL_MAX {
+                    sleep(PACE_MIN).await;
+                }
                 Some(self.open(server, watchdog).await)
             };
             tokio::select! { biased;
@@ -192,7 +207,7 @@ impl Service {
         }
     }
 
-    async fn open(&self, server: &str, watchdog: &Watchdog) -> Upgraded {
+    async fn open(&self, server: &str, watchdog: &Watchdog) -> Opened {
         // The watchdog's timeout grows with the cluster. Retries slow down with it, so that many
         // nodes do not overload a starting server.
         let pace = watchdog.0.borrow().map_or(PACE_MIN, |limit| PACE_MIN.max(limit / 2));

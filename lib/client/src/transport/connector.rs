@@ -12,6 +12,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Fuse, FusedFuture},
+};
 use http::Uri;
 use http_body_util::Full;
 use hyper_util::{
@@ -24,6 +28,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::{
     BoxError, Route,
+    connections::Connections,
     probes::{self, ProbeTimer},
     timeouts::{AdaptiveTimeouts, Failure, LEVELS},
 };
@@ -32,6 +37,11 @@ use super::{
 const PROXY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for a TCP acknowledgement, as a multiple of the time that connecting took.
 const ROUND_TRIPS: u32 = 4;
+/// The lowest level that tells a slow server from a dead machine.
+const STEERED_LEVEL_MIN: usize = 1;
+/// The last resort for a connection that hangs although its packets are acknowledged, as behind a
+/// broken proxy. Client-go gives up after the same time.
+const STEERED_PING_MAX: Duration = Duration::from_secs(45);
 
 /// The pool's idle timeout, which is longer than a quiet node goes without a request. After this
 /// time the pool forgets a connection even if watches keep it open, and the next request
@@ -41,31 +51,23 @@ const UNUSED_MAX: Duration = Duration::from_mins(6);
 /// Open connections, one to each server that was used.
 pub(super) type Pool = legacy::Client<Connector, Full<Bytes>>;
 
-/// Builds a connection pool with the timeouts of one level.
-pub(super) fn pool(
-    tls: TlsConnector,
-    route: Arc<Route>,
-    timeouts: Arc<AdaptiveTimeouts>,
-    level: usize,
-) -> Pool {
-    legacy::Client::builder(TokioExecutor::new())
-        .http2_only(route.is_direct())
-        .timer(ProbeTimer(timeouts.servers.size.clone()))
-        .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(UNUSED_MAX)
-        .http2_keep_alive_interval(probes::INTERVAL)
-        .http2_keep_alive_timeout(LEVELS[level].server)
-        .http2_keep_alive_while_idle(true)
-        .build(Connector { tls, route, timeouts, level })
+/// How long a pool's connections wait for a server whose machine is alive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Patience {
+    /// As long as this index in [`LEVELS`] says.
+    Level(usize),
+    /// Until the steering closes them. They are opened with the limits of the current level.
+    Steered,
 }
 
 /// Opens TLS connections.
 #[derive(Clone)]
 pub(super) struct Connector {
-    tls: TlsConnector,
-    route: Arc<Route>,
-    timeouts: Arc<AdaptiveTimeouts>,
-    level: usize,
+    pub(super) tls: TlsConnector,
+    pub(super) route: Arc<Route>,
+    pub(super) timeouts: Arc<AdaptiveTimeouts>,
+    pub(super) connections: Arc<Connections>,
+    pub(super) patience: Patience,
 }
 
 impl tower::Service<Uri> for Connector {
@@ -81,23 +83,55 @@ impl tower::Service<Uri> for Connector {
         let this = self.clone();
         Box::pin(async move {
             let server = uri.authority().map(ToString::to_string).unwrap_or_default();
-            let stream = this.open(&uri).await.inspect_err(|error| {
-                let failure =
-                    if error.is::<ConnectTimeout>() { Failure::Silent } else { Failure::Refused };
-                this.timeouts.failed(&server, this.level, failure);
+            let level = match this.patience {
+                Patience::Level(level) => level,
+                Patience::Steered => this.timeouts.level().max(STEERED_LEVEL_MIN),
+            };
+            if this.patience == Patience::Steered && this.connections.has_just_given_up(&server) {
+                return Err("an attempt to connect has just failed".into());
+            }
+            let token = this.connections.register(&server);
+            let Some(opened) = token.run_until_cancelled(this.open(&uri, level)).await else {
+                this.connections.record_giving_up(&server);
+                return Err(Left.into());
+            };
+            let stream = opened.inspect_err(|error| {
+                if error.is::<ConnectTimeout>() {
+                    this.connections.record_giving_up(&server);
+                    this.timeouts.failed(&server, level, Failure::Silent);
+                } else {
+                    this.timeouts.failed(&server, level, Failure::Refused);
+                }
             })?;
             let stream = TokioIo::new(stream);
-            Ok(Connection { stream, server, heard: Instant::now(), opened_by: this })
+            let left = async move { token.cancelled().await }.boxed().fuse();
+            Ok(Connection { stream, server, level, left, heard: Instant::now(), opened_by: this })
         })
     }
 }
 
 impl Connector {
-    async fn open(&self, uri: &Uri) -> Result<TlsStream<TcpStream>, BoxError> {
+    pub(super) fn pool(self) -> Pool {
+        let ping_timeout = match self.patience {
+            Patience::Level(level) => LEVELS[level].server,
+            Patience::Steered => STEERED_PING_MAX,
+        };
+        legacy::Client::builder(TokioExecutor::new())
+            .http2_only(self.route.is_direct())
+            .timer(ProbeTimer(self.timeouts.servers.size.clone()))
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(UNUSED_MAX)
+            .http2_keep_alive_interval(probes::INTERVAL)
+            .http2_keep_alive_timeout(ping_timeout)
+            .http2_keep_alive_while_idle(true)
+            .build(self)
+    }
+
+    async fn open(&self, uri: &Uri, level: usize) -> Result<TlsStream<TcpStream>, BoxError> {
         let host = uri.host().ok_or("the server's address has no host")?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let start = Instant::now();
-        let limits = LEVELS[self.level];
+        let limits = LEVELS[level];
         let (stream, limit) = match &self.route.proxy {
             Some(proxy) => {
                 let limit = limits.server.max(PROXY_TIMEOUT);
@@ -126,6 +160,10 @@ impl Connector {
 #[error("no connection within {0:?}")]
 struct ConnectTimeout(Duration);
 
+#[derive(Debug, thiserror::Error)]
+#[error("this node has moved to another server")]
+struct Left;
+
 /// Runs one step of opening a connection, until `limit` after the start of the first step.
 async fn within<T, E: Into<BoxError>>(
     start: Instant,
@@ -140,6 +178,9 @@ async fn within<T, E: Into<BoxError>>(
 pub(super) struct Connection {
     stream: TokioIo<TlsStream<TcpStream>>,
     server: String,
+    level: usize,
+    /// Completes when the steering closes the connection.
+    left: Fuse<BoxFuture<'static, ()>>,
     /// When the server last sent something.
     heard: Instant,
     opened_by: Connector,
@@ -149,12 +190,12 @@ pub(super) struct Connection {
 /// connection, and a watch has already received its response.
 impl Drop for Connection {
     fn drop(&mut self) {
-        let Connector { timeouts, level, route, .. } = &self.opened_by;
+        let Connector { timeouts, route, .. } = &self.opened_by;
         // Silence means failure only if probes were sent. They need HTTP/2, which only a direct
         // route is sure to use.
         let usual = timeouts.servers.size.silence();
         if route.is_direct() && self.heard.elapsed() >= LEVELS[0].server + usual {
-            timeouts.failed(&self.server, *level, Failure::Silent);
+            timeouts.failed(&self.server, self.level, Failure::Silent);
         }
     }
 }
@@ -176,9 +217,17 @@ impl hyper::rt::Read for Connection {
         cx: &mut Context<'_>,
         buffer: hyper::rt::ReadBufCursor<'_>,
     ) -> Poll<std::io::Result<()>> {
+        if self.left.is_terminated() || self.left.poll_unpin(cx).is_ready() {
+            return Poll::Ready(Err(std::io::Error::other(Left)));
+        }
         let read = ready!(Pin::new(&mut self.stream).poll_read(cx, buffer));
-        if read.is_ok() {
-            self.heard = Instant::now();
+        match &read {
+            Ok(()) => self.heard = Instant::now(),
+            // The machine acknowledges nothing, so a new connection would only time out as well.
+            Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
+                self.opened_by.timeouts.servers.leave(&self.server);
+            }
+            Err(_) => {}
         }
         Poll::Ready(read)
     }

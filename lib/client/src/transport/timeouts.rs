@@ -70,8 +70,14 @@ impl AdaptiveTimeouts {
             state.level -= 1;
             state.calm_since += CALM;
         }
-        let is_alone = self.servers.servers.read().len() == 1;
-        state.level.max(if is_alone { ONLY_SERVER } else { 0 })
+        state.level.max(if self.servers.has_only_one() { ONLY_SERVER } else { 0 })
+    }
+
+    /// Forgets all failures.
+    pub(super) fn reset(&self) {
+        let mut state = self.state.lock();
+        state.level = 0;
+        state.failed.clear();
     }
 
     /// Notes that a connection with the limits of `level` has failed.
@@ -89,7 +95,7 @@ impl AdaptiveTimeouts {
             return;
         }
         state.calm_since = now;
-        if self.servers.servers.read().iter().all(|server| state.failed.contains_key(server)) {
+        if self.servers.servers().iter().all(|server| state.failed.contains_key(server)) {
             state.level = (level + 1).min(LEVELS.len() - 1);
             state.failed.clear();
         }

@@ -10,6 +10,9 @@ use crate::{detector, wire::HeartbeatResponse};
 
 /// How long a silent server's last response stays in effect while other servers respond.
 const MEMORY: Duration = Duration::from_secs(15);
+/// How long heartbeats replace the Lease while no server answers. Earlier renewals would add writes
+/// just when the servers are behind, and the leader waits for 50 s.
+const LEASE_PATIENCE: Duration = Duration::from_secs(20);
 /// The maximum number of machines to probe. Servers agree on the targets except while nodes join or
 /// leave.
 const TARGETS_MAX: usize = 3 * detector::TARGETS_MAX;
@@ -56,10 +59,17 @@ impl LatestResponses {
         is_stated(true) && !is_stated(false)
     }
 
-    /// Returns whether a majority of voters responds, according to the voter list of every
-    /// responding server.
-    pub(super) fn have_majority(&self, now: Instant) -> bool {
-        let limit = self.interval() * 4;
+    /// Returns whether the node need not show by its Lease that it is alive. It has to if only a
+    /// minority answers, because the leader then finds it overdue.
+    pub(super) fn vouch_for_node(&self, now: Instant) -> bool {
+        let is_any_prompt =
+            self.0.values().any(|(arrived, _)| now - *arrived < self.interval() * 2);
+        self.have_majority(if is_any_prompt { self.interval() * 4 } else { LEASE_PATIENCE }, now)
+    }
+
+    /// Returns whether a majority of voters has responded within `limit`, according to the voter
+    /// list of every responding server.
+    pub(super) fn have_majority(&self, limit: Duration, now: Instant) -> bool {
         let is_fresh =
             |member: u64| self.0.get(&member).is_some_and(|(arrived, _)| now - *arrived < limit);
         // A server that is joining knows no voters yet.
@@ -91,6 +101,7 @@ mod tests {
             (vec![(1, 9), (2, 10)], true),
             (vec![(1, 9), (1, 10)], false),
             (vec![(1, 7), (2, 10)], false),
+            (vec![(1, 0), (2, 1)], true),
             (vec![(1, 10), (4, 10)], false),
         ] {
             let mut answers = LatestResponses::default();
@@ -103,7 +114,7 @@ mod tests {
                 answers.record(answer, start + Duration::from_secs(second));
             }
             assert_eq!(
-                answers.have_majority(start + Duration::from_secs(10)),
+                answers.vouch_for_node(start + Duration::from_secs(10)),
                 expected,
                 "{seen:?}"
             );

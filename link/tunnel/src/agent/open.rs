@@ -8,7 +8,7 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use http::{Request, StatusCode, header};
 use http_body_util::Empty;
 use hyper::upgrade::Upgraded;
-use kontiki_base::{backoff::Backoff, errors::error_chain, http1::send_once, splice};
+use kontiki_base::{backoff::Backoff, errors::error_chain, http1::send_once};
 use rustls::pki_types::ServerName;
 use tokio::{
     net::{TcpStream, lookup_host},
@@ -16,6 +16,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
+use super::socket::{SendQueue, Socket};
 use crate::{PATH, PROTOCOL};
 
 /// The combined timeout of the TCP connection, the TLS handshake and the HTTP upgrade.
@@ -24,6 +25,9 @@ const OPEN_MAX: Duration = Duration::from_secs(10);
 pub(super) const RETRY_FIRST: Duration = Duration::from_millis(200);
 /// The maximum retry delay for a server that rejects the node or does not support tunnels.
 const RETRY_REFUSED: Duration = Duration::from_secs(10);
+
+/// A new tunnel.
+pub(super) type Opened = (Upgraded, SendQueue);
 
 /// The reason why a tunnel could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -66,13 +70,13 @@ impl Error {
 
 /// Retries until a tunnel is open. `pace` is the maximum retry delay while the server is down or
 /// starting.
-pub(super) async fn until_open(tls: &TlsConnector, server: &str, pace: Duration) -> Upgraded {
+pub(super) async fn until_open(tls: &TlsConnector, server: &str, pace: Duration) -> Opened {
     let mut away = Backoff::new(RETRY_FIRST, pace);
     let mut refused = Backoff::new(RETRY_FIRST, RETRY_REFUSED);
     loop {
         let opened = timeout(OPEN_MAX, Box::pin(open(tls, server, pace))).await;
         let error = match opened.unwrap_or(Err(Error::TimedOut)) {
-            Ok(upgraded) => return upgraded,
+            Ok(opened) => return opened,
             Err(error) => error,
         };
         if error.is_unsupported() {
@@ -85,14 +89,12 @@ pub(super) async fn until_open(tls: &TlsConnector, server: &str, pace: Duration)
     }
 }
 
-async fn open(tls: &TlsConnector, server: &str, pace: Duration) -> Result<Upgraded, Error> {
+async fn open(tls: &TlsConnector, server: &str, pace: Duration) -> Result<Opened, Error> {
     let (host, _) = server.rsplit_once(':').ok_or_else(|| Error::Address(server.to_owned()))?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let name =
         ServerName::try_from(host.to_owned()).map_err(|_| Error::Address(server.to_owned()))?;
-    let stream = connect(server, pace).await?;
-    stream.set_nodelay(true)?;
-    splice::keep_alive(&stream)?;
+    let (stream, queue) = Socket::new(connect(server, pace).await?)?;
     let stream = tls.connect(name, stream).await?;
     let request = Request::get(PATH)
         .header(header::HOST, server)
@@ -104,7 +106,7 @@ async fn open(tls: &TlsConnector, server: &str, pace: Duration) -> Result<Upgrad
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(Error::Refused(response.status()));
     }
-    Ok(hyper::upgrade::on(response).await?)
+    Ok((hyper::upgrade::on(response).await?, queue))
 }
 
 /// Connects, starting another attempt every `pace`, because TCP backs off when it gets no reply.
