@@ -3,6 +3,7 @@
 mod changes;
 mod figures;
 mod lone_change;
+mod overload;
 mod restart;
 mod workload;
 mod writes;
@@ -18,7 +19,11 @@ use anyhow::{Context, Result, ensure};
 use kontiki_api::{k8s_openapi::api::core::v1::Node, taints::is_unreachable};
 use kontiki_base::{CancellationToken, tasks::Tasks};
 use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
-use kontiki_lab::{Daemon, cluster::Cluster};
+use kontiki_lab::{
+    Daemon,
+    cluster::Cluster,
+    preload::{self, Setting},
+};
 use parking_lot::Mutex;
 use tokio::{task::spawn_blocking, time::sleep};
 
@@ -29,6 +34,8 @@ use crate::{nodes::is_ready, report::Report};
 const REAL: &str = "w1";
 const HOLLOW: &str = "w2";
 const STEP_MAX: Duration = Duration::from_mins(20);
+/// The time after the leader's loss whose latencies are reported apart.
+const AFTERMATH: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct ClusterArgs {
@@ -53,8 +60,23 @@ pub struct ClusterArgs {
     /// Power the leader off after half of that time
     #[arg(long)]
     kill_leader: bool,
+    /// Services that get an address of a pool
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=50))]
+    addresses: u8,
+    /// Find the highest sustained rate from --rate upwards, and make three times as many changes
+    #[arg(long, conflicts_with = "kill_leader")]
+    overload: bool,
+    /// The CPU that each server gets while pods are replaced
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u16).range(5..))]
+    server_cpu: Option<u16>,
+    /// Stop all servers for two thirds of the time while pods are replaced
+    #[arg(long)]
+    stop_and_go: bool,
+    /// Delay each fsync of the servers while pods are replaced
+    #[arg(long, value_name = "MILLISECONDS")]
+    fsync_delay: Option<u16>,
     /// Make nodes that are only objects, and measure the cost of pods and a restart of the server
-    #[arg(long, conflicts_with_all = ["servers", "rate", "seconds", "kill_leader"])]
+    #[arg(long, conflicts_with_all = ["servers", "rate", "seconds", "kill_leader", "addresses", "overload", "server_cpu", "stop_and_go", "fsync_delay"])]
     no_agents: bool,
     /// Keep the hosts' disks with their logs, in /var/tmp
     #[arg(long)]
@@ -95,11 +117,15 @@ fn start(args: &ClusterArgs) -> Result<Cluster> {
     let mut flags = vec!["--cluster-cidr=10.128.0.0/10"];
     // Nothing renews the Leases of nodes without agents.
     flags.extend(args.no_agents.then_some("--node-monitor-grace-period=1h"));
+    flags.extend((args.addresses > 0).then_some("--load-balancer-pool=10.99.0.200-10.99.0.249"));
     let builder = Cluster::builder()
         .binary(std::path::absolute(&args.kontiki)?)
         .servers(args.servers)
         .workers(2);
     let cluster = builder.server_flags(&flags).keep_disks(args.keep).build()?;
+    if args.fsync_delay.is_some() {
+        cluster.servers().iter().try_for_each(|server| cluster.preload(server))?;
+    }
     cluster.start_first_server()?;
     for server in &cluster.servers()[1..] {
         cluster.join(server, &cluster.create_token(server)?)?;
@@ -111,7 +137,10 @@ fn start(args: &ClusterArgs) -> Result<Cluster> {
 async fn measure(cluster: &Cluster, args: &ClusterArgs) -> Result<Report> {
     let tasks = Tasks::new();
     let mut report = Report::new("cluster");
-    let client = cluster.client(&Vec::from_iter(cluster.servers().iter().map(String::as_str)))?;
+    // A client of several servers leaves a slow one, which would add load of its own.
+    let used_servers = if args.overload { 1 } else { args.servers };
+    let servers = cluster.servers().iter().rev().take(used_servers).map(String::as_str);
+    let client = cluster.client(&Vec::from_iter(servers))?;
     let nodes = Informer::start::<Node>(client.clone(), ListOptions::default(), &tasks);
     let marked = Arc::new(Mutex::new(0));
     let count = marked.clone();
@@ -128,22 +157,14 @@ async fn measure(cluster: &Cluster, args: &ClusterArgs) -> Result<Report> {
     sleep(Duration::from_millis(10 * args.nodes as u64)).await;
     report.add_count("nodes_marked_during_start", std::mem::take(&mut *marked.lock()));
 
-    let leader = args.kill_leader.then(|| leader(cluster)).transpose()?;
-    let mut figures = Figures::start(cluster, leader.as_deref(), &hollow).await?;
-    let duration = Duration::from_secs(args.seconds.into());
-    let killing = async {
-        let Some(leader) = &leader else { return Ok(None) };
-        sleep(duration / 2).await;
-        changes::kill(cluster, leader).await.map(Some)
-    };
-    say("replacing pods");
-    let changing = async { Ok(changes.make(args.rate, args.seconds).await) };
-    let (writes, killed, ()) = tokio::try_join!(changing, killing, figures.sample(duration))?;
-    if let Some(gap) = killed {
-        report.add_ms("write_after_kill", gap);
+    slow_servers_down(cluster, args)?;
+    let first_revision = client.read_index().await?;
+    tokio::select! { biased;
+        outcome = Box::pin(replace_pods(cluster, args, &changes, &hollow, &mut report)) => outcome?,
+        _ = overload::stop_and_go(cluster), if args.stop_and_go => {}
     }
-    changes.report(&writes, &mut report).await;
-    figures.report(writes.len(), &mut report).await?;
+    let revisions = client.read_index().await? - first_revision;
+    report.add("revisions_per_change", revisions as f64 / changes.count() as f64, "");
     report.add("feed_for_lone_change", lone_change::bytes(&client, args.nodes).await?, "bytes");
     report.add_count("nodes_marked", *marked.lock());
 
@@ -154,6 +175,63 @@ async fn measure(cluster: &Cluster, args: &ClusterArgs) -> Result<Report> {
     cluster.eventually("the lost node is marked", STEP_MAX, is_lost).await?;
     report.add("lost_node_marked", started.elapsed().as_secs_f64(), "s");
     Ok(report)
+}
+
+fn slow_servers_down(cluster: &Cluster, args: &ClusterArgs) -> Result<()> {
+    for server in cluster.servers() {
+        if let Some(percent) = args.server_cpu {
+            cluster.limit_cpu(server, f64::from(percent) / 100.0)?;
+        }
+        if let Some(delay) = args.fsync_delay {
+            preload::set(
+                cluster.lab().host(server)?,
+                Setting::FsyncDelayMilliseconds,
+                delay.into(),
+            )?;
+        }
+    }
+    Ok(())
+}
+
+async fn replace_pods(
+    cluster: &Cluster,
+    args: &ClusterArgs,
+    changes: &Changes,
+    hollow: &[Daemon],
+    report: &mut Report,
+) -> Result<()> {
+    say("replacing pods");
+    let mut rate = f64::from(args.rate);
+    if args.overload {
+        rate = overload::find_rate(changes, rate, report).await?;
+    }
+    let leader = args.kill_leader.then(|| leader(cluster)).transpose()?;
+    let mut figures = Figures::start(cluster, leader.as_deref(), hollow).await?;
+    let earlier_changes = changes.count();
+    let duration = Duration::from_secs(args.seconds.into());
+    let changing = async {
+        if args.overload {
+            overload::exceed(changes, rate, duration, report).await;
+            return Ok(());
+        }
+        let killing = async {
+            let Some(leader) = &leader else { return Ok(()) };
+            sleep(duration / 2).await;
+            changes.take_period().report("_before_kill", report);
+            let aftermath = sleep(AFTERMATH);
+            report.add_ms("write_after_kill", changes::kill(cluster, leader).await?);
+            aftermath.await;
+            changes.take_period().report("_at_kill", report);
+            anyhow::Ok(())
+        };
+        tokio::join!(changes.make(rate, duration), killing).1
+    };
+    tokio::try_join!(changing, figures.sample(duration))?;
+    changes.report(report).await;
+    if !args.overload {
+        changes.take_period().report("", report);
+    }
+    figures.report(changes.count() - earlier_changes, report).await
 }
 
 /// Starts the agents and the workload. Returns the processes of the hollow agents.
@@ -181,7 +259,7 @@ async fn fill(
     report.add("nodes_joined", started.elapsed().as_secs_f64(), "s");
     say("starting pods");
     let workload = Workload::new(client, args.pods());
-    workload.create(report).await?;
+    workload.create(args.addresses.into(), report).await?;
     say("joining the real agent");
     cluster.add_flags(REAL, &["--register-with-taints=real=true:NoSchedule"]);
     cluster.join(REAL, &cluster.create_token(REAL)?)?;

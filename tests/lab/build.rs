@@ -1,21 +1,24 @@
-//! Builds the lab's init: the one process that a lab host starts with.
+//! Builds the one process that a lab host starts with, and the library that injects faults.
 //!
-//! It is compiled by the same rustc as everything else, statically and on its own, so that the
-//! library carries it and works from any program that links it: a test, xtask, the chaos suite.
+//! They are compiled by the same rustc as everything else, on their own, so that this library
+//! carries them and works from any program that links it: a test, xtask, the chaos suite.
 
 use std::{env, path::PathBuf, process::Command};
 
 fn main() {
-    println!("cargo::rerun-if-changed=init/init.rs");
-    let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR")).join("lab-init");
-    let rustc = env::var_os("RUSTC").expect("cargo sets RUSTC");
-    let status = Command::new(rustc)
-        .args(["--edition=2024", "--crate-type=bin", "--crate-name=lab_init", "-Copt-level=s"])
-        .args(["-Cpanic=abort", "-Cstrip=symbols", "-Ctarget-feature=+crt-static"])
-        .arg("-o")
-        .arg(&out)
-        .arg("init/init.rs")
+    let static_program = ["--crate-name=lab_init", "-Copt-level=s", "-Ctarget-feature=+crt-static"];
+    compile("init/init.rs", "lab-init", &static_program);
+    compile("preload/preload.rs", "preload.so", &["--crate-type=cdylib", "-Copt-level=2"]);
+}
+
+fn compile(source: &str, output: &str, flags: &[&str]) {
+    println!("cargo::rerun-if-changed={source}");
+    let output = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR")).join(output);
+    let status = Command::new(env::var_os("RUSTC").expect("cargo sets RUSTC"))
+        .args(["--edition=2024", "-Cpanic=abort", "-Cstrip=symbols", source, "-o"])
+        .arg(output)
+        .args(flags)
         .status()
         .expect("rustc starts");
-    assert!(status.success(), "rustc could not build the lab's init");
+    assert!(status.success(), "rustc could not build {source}");
 }

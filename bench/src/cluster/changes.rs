@@ -21,14 +21,40 @@ use crate::{latency::Latencies, objects, report::Report};
 /// The timeout after which pending pod starts and deletions are reported as unfinished.
 const END_MAX: Duration = Duration::from_secs(30);
 
+/// The latencies of what has finished during some time.
+#[derive(Default)]
+pub(super) struct Period {
+    pub(super) writes: Latencies,
+    pub(super) starts: Latencies,
+    pub(super) ends: Latencies,
+}
+
+impl Period {
+    /// Returns how many pods have both ended and been replaced.
+    pub(super) fn completed(&self) -> usize {
+        self.starts.len().min(self.ends.len())
+    }
+
+    pub(super) fn report(&self, suffix: &str, report: &mut Report) {
+        for (name, latencies) in
+            [("write", &self.writes), ("pod_start", &self.starts), ("pod_end", &self.ends)]
+        {
+            for percent in [50, 99] {
+                report.add_ms(&format!("{name}_p{percent}{suffix}"), latencies.percentile(percent));
+            }
+        }
+    }
+}
+
 #[derive(Default)]
 struct Pods {
     running: Vec<ObjectKey>,
     /// When the watch showed each new pod.
     starting: HashMap<ObjectKey, Instant>,
-    starts: Latencies,
     ending: HashMap<ObjectKey, Instant>,
-    ends: Latencies,
+    period: Period,
+    deleted: usize,
+    replaced: usize,
     repeated: usize,
     failed: usize,
 }
@@ -55,13 +81,14 @@ impl Changes {
                 (None, Some(false)) => drop(pods.starting.insert(key, Instant::now())),
                 (None | Some(false), Some(true)) => {
                     if let Some(created) = pods.starting.remove(&key) {
-                        pods.starts.record(created.elapsed());
+                        pods.replaced += 1;
+                        pods.period.starts.record(created.elapsed());
                     }
                     pods.running.push(key);
                 }
                 (_, None) => {
                     if let Some(deleted) = pods.ending.remove(&key) {
-                        pods.ends.record(deleted.elapsed());
+                        pods.period.ends.record(deleted.elapsed());
                     }
                 }
                 _ => {}
@@ -70,25 +97,42 @@ impl Changes {
         changes
     }
 
-    /// Deletes pods at `rate` per second and returns the latencies. Each latency counts from the
-    /// deletion's scheduled time, and deletions do not wait for each other.
-    pub(super) async fn make(&self, rate: u32, seconds: u32) -> Latencies {
+    /// Deletes pods at `rate` per second. Each latency counts from the deletion's scheduled time,
+    /// and deletions do not wait for each other.
+    pub(super) async fn make(&self, rate: f64, duration: Duration) {
         let started = Instant::now();
-        let due = |number| started + Duration::from_secs(1) * number / rate;
-        let mut all: FuturesUnordered<_> = (1..=rate.saturating_mul(seconds))
+        let due = |number| started + Duration::from_secs_f64(f64::from(number) / rate);
+        let mut all: FuturesUnordered<_> = (1..=(rate * duration.as_secs_f64()) as u32)
             .map(|number| async move {
                 sleep_until(due(number)).await;
                 Box::pin(self.delete(due(number))).await
             })
             .collect();
-        let mut writes = Latencies::default();
         while let Some(outcome) = all.next().await {
+            let mut pods = self.pods.lock();
             match outcome {
-                Some(latency) => writes.record(latency),
-                None => self.pods.lock().failed += 1,
+                Some(latency) => {
+                    pods.deleted += 1;
+                    pods.period.writes.record(latency);
+                }
+                None => pods.failed += 1,
             }
         }
-        writes
+    }
+
+    /// Returns what has finished since the last call.
+    pub(super) fn take_period(&self) -> Period {
+        std::mem::take(&mut self.pods.lock().period)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.pods.lock().deleted
+    }
+
+    /// Returns the number of pods that have yet to end or to start.
+    pub(super) fn unfinished(&self) -> usize {
+        let pods = self.pods.lock();
+        pods.deleted.saturating_sub(pods.replaced) + pods.ending.len()
     }
 
     async fn delete(&self, due: Instant) -> Option<Duration> {
@@ -109,14 +153,11 @@ impl Changes {
         Some(due.elapsed())
     }
 
-    pub(super) async fn report(&self, writes: &Latencies, report: &mut Report) {
-        let unfinished = || {
-            let pods = self.pods.lock();
-            writes.len().saturating_sub(pods.starts.len()) + pods.ending.len()
-        };
+    pub(super) async fn report(&self, report: &mut Report) {
+        let unfinished = || self.unfinished();
         let ended = Instant::now();
         let _ = eventually("all changes are done", END_MAX, async || unfinished() == 0).await;
-        report.add_count("changes", writes.len());
+        report.add_count("changes", self.count());
         report.add_count("changes_unfinished", unfinished());
         // Keep waiting, to measure whether an overloaded cluster catches up by itself.
         match eventually("all changes are done", super::STEP_MAX, async || unfinished() == 0).await
@@ -128,13 +169,6 @@ impl Changes {
         let pods = self.pods.lock();
         report.add_count("changes_repeated", pods.repeated);
         report.add_count("changes_failed", pods.failed);
-        for (name, latencies) in
-            [("write", writes), ("pod_start", &pods.starts), ("pod_end", &pods.ends)]
-        {
-            for percent in [50, 99] {
-                report.add_ms(&format!("{name}_p{percent}"), latencies.percentile(percent));
-            }
-        }
     }
 }
 

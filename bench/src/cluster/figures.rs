@@ -92,7 +92,10 @@ impl<'a> Figures<'a> {
     async fn metrics(&self) -> Result<String> {
         let mut text = String::new();
         let of_node = format!("/api/v1/nodes/{REAL}/proxy/metrics");
-        let of_servers = self.servers.iter().map(|server| (*server, "/metrics/apiserver"));
+        let of_servers = self
+            .servers
+            .iter()
+            .flat_map(|server| [(*server, "/metrics/apiserver"), (*server, "/metrics/store")]);
         for (server, path) in of_servers.chain([(self.servers[0], of_node.as_str())]) {
             text += str::from_utf8(
                 &self.cluster.client(&[server])?.call(Method::GET, path, None).await?.body,
@@ -123,6 +126,8 @@ impl<'a> Figures<'a> {
         report.add("all_writes_over_100ms", 100.0 * (1.0 - writes("le=\"0.1\"") / all), "%");
         let refused = growth("apiserver_flowcontrol_rejected_requests_total", &[]);
         report.add("requests_refused", refused, "");
+        report.add("watches_ended", growth("apiserver_request_total", &["\"WATCH\""]), "");
+        report.add("leader_changes_seen", growth("etcd_server_leader_changes_seen_total", &[]), "");
         report.add("feed_per_change", growth(FEED_BYTES, &[]) / changes as f64, "bytes");
         report.add("feed_snapshots", growth("kontiki_feed_snapshots_total", &[]), "");
         // Other kinds are left out, because new pods cause lists of ConfigMaps, and a new leader

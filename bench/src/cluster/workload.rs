@@ -42,7 +42,7 @@ impl Workload<'_> {
 
     /// Creates the workload. Services and policies come last, so that the nodes are not told of
     /// each pod as it starts.
-    pub(super) async fn create(&self, report: &mut Report) -> Result<()> {
+    pub(super) async fn create(&self, addresses: usize, report: &mut Report) -> Result<()> {
         for pair in (0..self.pairs).step_by(PAIRS_PER_NAMESPACE) {
             create_namespace(self.client, &namespace(pair)).await?;
         }
@@ -52,12 +52,13 @@ impl Workload<'_> {
         report.add_count("pods", self.pods);
         report.add("pods_started", started.elapsed().as_secs_f64(), "s");
         for pair in 0..self.pairs {
-            create(self.client, &Service::read(&service(pair))?).await?;
+            create(self.client, &Service::read(&service(pair, pair < addresses))?).await?;
             if pair % PAIRS_PER_POLICY == 0 {
                 create(self.client, &NetworkPolicy::read(&policy(pair))?).await?;
             }
         }
         report.add_count("services", self.pairs);
+        report.add_count("addresses", addresses.min(self.pairs));
         report.add_count("policies", self.pairs.div_ceil(PAIRS_PER_POLICY));
         Ok(())
     }
@@ -135,8 +136,12 @@ fn object(pair: usize, name: &str, spec: &Value) -> Value {
     json!({"metadata": {"namespace": namespace(pair), "name": name}, "spec": spec})
 }
 
-fn service(pair: usize) -> Value {
-    let spec = json!({"selector": {"app": app(pair)}, "ports": [{"port": 80, "targetPort": 8080}]});
+fn service(pair: usize, has_address: bool) -> Value {
+    let mut spec =
+        json!({"selector": {"app": app(pair)}, "ports": [{"port": 80, "targetPort": 8080}]});
+    if has_address {
+        spec["type"] = "LoadBalancer".into();
+    }
     object(pair, &app(pair), &spec)
 }
 

@@ -2,11 +2,13 @@
 
 mod builder;
 mod formation;
+mod handicaps;
 mod hollow;
 mod wait;
 
 use std::{
     collections::BTreeMap,
+    ffi::OsString,
     fs,
     net::{SocketAddr, TcpListener},
     path::{Path, PathBuf},
@@ -39,6 +41,7 @@ pub struct Cluster {
     workers: Vec<String>,
     flags: Flags,
     command_lines: Mutex<BTreeMap<String, Vec<String>>>,
+    variables: Mutex<BTreeMap<String, Vec<(&'static str, OsString)>>>,
     daemons: Mutex<BTreeMap<String, Daemon>>,
     balancers: Mutex<Vec<Balancer>>,
     /// The machine's own network, wherever this is called from.
@@ -86,6 +89,8 @@ impl Cluster {
         let arguments = lines.get(host).with_context(|| format!("{host} runs no service"))?;
         let mut command = self.command();
         command.args(arguments);
+        command
+            .envs(self.variables.lock().expect("no panics").get(host).cloned().unwrap_or_default());
         let daemon = self.lab.host(host)?.spawn("kontiki", &mut command)?;
         self.daemons.lock().expect("no panics").insert(host.to_owned(), daemon);
         Ok(())

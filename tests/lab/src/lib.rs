@@ -21,6 +21,7 @@ pub mod disk;
 mod host;
 mod lab;
 mod namespaces;
+pub mod preload;
 pub mod prober;
 pub mod progress;
 pub mod prometheus;

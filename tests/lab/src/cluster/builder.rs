@@ -122,6 +122,7 @@ impl Builder {
             workers,
             flags,
             command_lines: Mutex::default(),
+            variables: Mutex::default(),
             daemons: Mutex::default(),
             balancers: Mutex::default(),
             machine,

@@ -1,0 +1,93 @@
+//! Finds the highest rate of changes that a cluster sustains, offers three times as many, and then
+//! half as many.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use kontiki_lab::{Signal, cluster::Cluster};
+use kontiki_testkit::eventually;
+use tokio::time::sleep;
+
+use super::{
+    STEP_MAX,
+    changes::{Changes, Period},
+    say,
+};
+use crate::report::Report;
+
+/// A rate is tried for two such times. The first one fills the queues.
+const HALF_STEP: Duration = Duration::from_secs(20);
+const STEP_FACTOR: f64 = 1.4;
+/// A rate is sustained if this share of it is completed.
+const SUSTAINED: f64 = 0.9;
+/// The time after the overload from which latencies have to be normal.
+const RECOVERY: Duration = Duration::from_secs(30);
+const RUNNING: Duration = Duration::from_millis(700);
+
+/// Returns the highest sustained rate, starting at `first`.
+pub(super) async fn find_rate(changes: &Changes, first: f64, report: &mut Report) -> Result<f64> {
+    let mut highest = None::<f64>;
+    let mut rate = first;
+    let sustained = loop {
+        let period = offer(changes, rate, HALF_STEP, HALF_STEP).await;
+        let completed = period.completed() as f64 / HALF_STEP.as_secs_f64();
+        say(&format!("{completed:.1} of {rate:.1} changes a second are completed"));
+        if completed < SUSTAINED * rate {
+            // The limit lies between two steps, and the saturated cluster shows where.
+            break highest.map(|highest| highest.max(completed));
+        }
+        highest = Some(completed.min(rate));
+        rate *= STEP_FACTOR;
+    };
+    let sustained = sustained
+        .with_context(|| format!("{first} changes a second are too many; lower --rate"))?;
+    report.add("sustained", sustained, "/s");
+    eventually("all changes are done", STEP_MAX, async || changes.unfinished() == 0).await?;
+    offer(changes, sustained / 2.0, HALF_STEP / 2, HALF_STEP).await.report("_before", report);
+    Ok(sustained)
+}
+
+pub(super) async fn exceed(
+    changes: &Changes,
+    sustained: f64,
+    duration: Duration,
+    report: &mut Report,
+) {
+    say("overloading");
+    changes.take_period();
+    let afterwards = async {
+        sleep(duration).await;
+        let period = changes.take_period();
+        let completed = period.completed() as f64 / duration.as_secs_f64();
+        report.add("completed_of_sustained", 100.0 * completed / sustained, "%");
+        report.add_count("backlog", changes.unfinished());
+        period.report("_during", report);
+        offer(changes, sustained / 2.0, RECOVERY, HALF_STEP).await.report("_after", report);
+    };
+    tokio::join!(changes.make(3.0 * sustained, duration), afterwards);
+}
+
+/// Makes changes, and returns what has finished during `measured`, which follows `skipped`.
+async fn offer(changes: &Changes, rate: f64, skipped: Duration, measured: Duration) -> Period {
+    let measuring = async {
+        sleep(skipped).await;
+        changes.take_period();
+        sleep(measured).await;
+        changes.take_period()
+    };
+    tokio::join!(changes.make(rate, skipped + measured), measuring).1
+}
+
+/// Stops all servers for two thirds of the time, until the future is dropped.
+pub(super) async fn stop_and_go(cluster: &Cluster) -> ! {
+    let signal = |signal| {
+        let daemons = cluster.servers().iter().filter_map(|server| cluster.daemon(server));
+        daemons.for_each(|daemon| daemon.signal(signal));
+    };
+    loop {
+        sleep(RUNNING).await;
+        signal(Signal::Stop);
+        let _continues = kontiki_base::tasks::OnDrop(|| signal(Signal::Continue));
+        sleep(2 * RUNNING).await;
+    }
+}
