@@ -42,6 +42,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     preflight::check_network(&config, identity.cluster.pod_network)?;
     let departure = Departure::default();
     let report_servers = reports::Servers {
+        channels: Default::default(),
         own: None,
         departure: departure.clone(),
         drain_time: config.ingress.drain.time(),

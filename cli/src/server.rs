@@ -173,8 +173,12 @@ impl Running {
         base.clients.protect(&options.prefix);
         let api = ApiServer::on_backend(options, base.keys.backend(), &base.api_tasks)
             .context("cannot start the API server")?;
-        kontiki_routes::mount(&api, announce::PATH, Announcements::new(&base.store));
-        kontiki_confirmation_server::serve(&api);
+        kontiki_routes::mount(
+            &api,
+            announce::PATH,
+            Announcements::start(&base.store, api.agents(), &base.api_tasks),
+        );
+        kontiki_confirmation_server::serve(&api, &base.api_tasks);
         let is_feed_behind = kontiki_feed_server::start(&api, &base.store, &base.api_tasks);
         rotation::attach(&base.keys, &api, own_client(&api))?;
         let operations = base.operations(directory, prepared, Some(own_client(&api)));
@@ -332,6 +336,7 @@ impl Running {
             is_isolated: early_agent::any_of(faults, &self.component_tasks),
         });
         let servers = reports::Servers {
+            channels: Default::default(),
             own: Some(own),
             others: lists.others.subscribe(),
             departure: self.departure.clone(),

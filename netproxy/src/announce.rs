@@ -5,8 +5,9 @@
 //! are not reachable under it, and if this process dies, nothing goes on to answer.
 //!
 //! The leading server chooses the node ([`leader`]) from those that send it a report every
-//! [`REPORT_INTERVAL`] ([`reports`]). A node that is cut off from the servers keeps its addresses
-//! until it hears another one announce them ([`state`]).
+//! [`REPORT_INTERVAL`] ([`reports`]). Servers need only a few such nodes, and let the others rest. A
+//! node that is cut off from the servers keeps its addresses until it hears another one announce
+//! them ([`state`]).
 //!
 //! ```text
 //! proxy: rules are in the kernel ─> offers ─> reports ─> leader
@@ -25,6 +26,7 @@ pub(crate) mod offers;
 pub mod packet;
 pub mod reports;
 pub mod state;
+pub mod transport;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,7 +39,10 @@ use serde::{Deserialize, Serialize};
 /// Time between the reports of a node.
 pub const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The path at which servers take reports.
+/// The channel of the tunnels on which servers take reports. They answer each one.
+pub const CHANNEL: &str = "announcements";
+
+/// The path at which servers take reports from nodes without that channel.
 pub const PATH: &str = "/kontiki/v1/announcements";
 
 /// What a node sends to every server.
@@ -54,6 +59,9 @@ pub struct AnnouncementReport {
     /// How long the node's rules may have been out of date. Nodes of release 0.3.0 do not say.
     #[serde(default, rename = "rulesAgeMs", skip_serializing_if = "Option::is_none")]
     pub rules_age_ms: Option<u32>,
+    /// Whether the server has got this report as a request, not on a tunnel.
+    #[serde(skip)]
+    pub is_request: bool,
 }
 
 /// A node that has given up an address of the pool, but still serves the open connections to it.
@@ -77,4 +85,7 @@ pub struct AnnouncementResponse {
     /// The former holders to which the node has to forward packets of unknown connections.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub forward: Drains,
+    /// How long the node need not report to this server, unless its addresses change.
+    #[serde(default, rename = "restMs", skip_serializing_if = "Option::is_none")]
+    pub rest_ms: Option<u32>,
 }

@@ -3,17 +3,19 @@
 
 use std::net::SocketAddr;
 
-use kontiki_confirmation::{Agent, CHANNEL, lifetime};
+use kontiki_confirmation::{Agent, CHANNEL, REPORT_CHANNEL, Reporter, lifetime};
 use kontiki_feed::{Feed, Objects};
+use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_kubelet::PodNetwork;
 use kontiki_raft::mutations::Mutation;
 use kontiki_tunnel::Channels;
 
 /// Makes a terminating pod wait until all nodes confirm that they no longer route to it. Also
-/// registers the channel for this node's own confirmations.
+/// registers the channels for this node's own confirmations.
 pub(super) fn connect(
     network: PodNetwork,
     feed: &Feed,
+    heartbeats: &Heartbeats,
     is_free: impl Fn(u64, &[SocketAddr]) -> bool + Send + Sync + 'static,
     channels: &mut Channels,
 ) -> PodNetwork {
@@ -22,6 +24,10 @@ pub(super) fn connect(
     let agent = Agent::new(services, slices, size.clone(), is_free);
     let serving = agent.clone();
     channels.register(CHANNEL, move |channel| serving.clone().serve(channel));
+    let reporter = Reporter::new(&agent, feed.role);
+    let beats = heartbeats.beats();
+    channels
+        .register(REPORT_CHANNEL, move |channel| reporter.clone().serve(channel, beats.clone()));
     if Mutation::SkipConfirmation.is_on() {
         return network;
     }

@@ -11,7 +11,10 @@ use std::{
 
 use anyhow::{Context, Result, anyhow};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use kontiki_base::tasks::{TaskKind, Tasks};
+use kontiki_base::{
+    tasks::{TaskKind, Tasks},
+    tls,
+};
 use kontiki_client::Client;
 use kontiki_config::{AgentSettings, Common, start_logging};
 use kontiki_feed::{Feed, Objects, Role};
@@ -20,6 +23,7 @@ use kontiki_membership::{
     agent::{enroll, name},
     join::state::DataDirectory,
 };
+use kontiki_netproxy::announce::reports;
 use kontiki_tunnel::Channels;
 use kontiki_upgrade::signals::Signals;
 use tokio::sync::watch;
@@ -90,11 +94,20 @@ async fn start(config: &Common, objects: Objects, role: Role, tasks: &Tasks) -> 
     let feed = Feed::new(&identity.name, objects, role, identity.size.clone());
     feed.start(&client, tasks);
     name::hold(&identity.name, &config.data_dir, &client, feed.own_node.clone(), tasks);
-    let channels = start_kubelet(config, &identity, &client, &feed, tasks);
+    let mut channels = start_kubelet(config, &identity, &client, &feed, tasks);
+    let report_servers = reports::Servers {
+        own: None,
+        others: servers.clone(),
+        channels: Default::default(),
+        tls: tls::renewable_client_config(&identity.roots, &credentials, &[b"h2"])?,
+        drain_time: Duration::ZERO,
+        departure: Default::default(),
+    };
+    report_servers.channels.register(&mut channels);
     let service = tunnels::service(&identity, credentials, channels)?;
     let keeping = tunnels::keep(service, identity.heartbeats.clone(), servers, tasks.clone());
     tasks.spawn_infallible(TaskKind::vital("tunnels"), keeping);
-    kontiki_netproxy::hollow::start(&identity.name, &client, &feed, tasks).await;
+    kontiki_netproxy::hollow::start(&identity.name, &client, &feed, report_servers, tasks).await;
     kontiki_ingress::Service::start_hollow(&client, tasks).await;
     Ok(())
 }
@@ -121,7 +134,13 @@ fn start_kubelet(
     let is_free = move |revision, _: &[_]| for_checks.revision() >= revision;
     let is_suspected = watch::channel(false).1;
     let options = kontiki_kubelet::Options {
-        pod_network: confirmations::connect(network, feed, is_free, &mut channels),
+        pod_network: confirmations::connect(
+            network,
+            feed,
+            &identity.heartbeats,
+            is_free,
+            &mut channels,
+        ),
         lease_renewals: renewals::start(
             config,
             identity.heartbeats.replaces_lease(),

@@ -63,6 +63,8 @@ pub(crate) fn start(
         feed.clone(),
     );
     metrics::register_rules_age(identity.heartbeats.report_work());
+    let mut channels = Channels::default();
+    servers.channels.register(&mut channels);
     let proxy = proxy.announcing(servers);
     let policies = proxy.policies();
     let view = feed.clone();
@@ -70,7 +72,6 @@ pub(crate) fn start(
         let rules = policies.prepare(pod, addresses);
         view.caught_up(pod).and_then(|()| rules).boxed()
     };
-    let mut channels = Channels::default();
     let usage = Arc::new(kontiki_ingress::Usage::default());
     let rules = proxy.routed();
     let requests = usage.clone();
@@ -79,7 +80,8 @@ pub(crate) fn start(
     };
     let view = feed.clone();
     let network = PodNetwork::new(prepare).with_services(move |pod| view.caught_up(pod).boxed());
-    let network = confirmations::connect(network, &feed, is_free, &mut channels);
+    let network =
+        confirmations::connect(network, &feed, &identity.heartbeats, is_free, &mut channels);
     let options = kontiki_kubelet::Options {
         pod_network: host_ports::start(network, &identity.addresses, &identity.cluster, tasks),
         pod_mtu: Some(proxy.pod_mtu()),

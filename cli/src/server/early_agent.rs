@@ -158,6 +158,7 @@ async fn start_alone(
         Ok(())
     });
     let servers = reports::Servers {
+        channels: Default::default(),
         own: None,
         others: followed.clone(),
         departure: departure.clone(),

@@ -73,7 +73,7 @@ impl TaskKind {
 /// The error of a task. It is logged in one line.
 pub type TaskError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Runs tasks in place of tokio, so that a simulation can delay and end them.
+/// Runs tasks in place of the current runtime: on a thread of their own, or in a simulation.
 pub trait Executor: Send + Sync {
     fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()>;
 }
@@ -168,6 +168,11 @@ impl Tasks {
             attempt: self.attempt.clone(),
             running: Running::default(),
         }
+    }
+
+    /// A [child](Tasks::child) whose tasks `executor` runs.
+    pub fn child_on(&self, executor: Arc<dyn Executor>) -> Tasks {
+        Tasks { executor: Some(executor), ..self.child() }
     }
 
     /// The token that tells this group's tasks to stop.

@@ -21,7 +21,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{self, ClientCertificates, Roots},
 };
-use kontiki_client::{Client, ConnectOptions, Error, ServerList};
+use kontiki_client::{Client, ConnectOptions, Error, ServerList, Standing, Standings};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -124,6 +124,18 @@ impl Cluster {
             shutdown.run_until_cancelled(accept).await;
         });
         (address, stall)
+    }
+
+    /// Returns a node's client that uses the first server, and the sender of its standings.
+    fn steered(&self, servers: [SocketAddr; 2]) -> (Client, watch::Sender<Standings>) {
+        let names = Vec::from(servers.map(|server| server.to_string()));
+        let list = ServerList::new(names[..1].to_vec());
+        list.update(names.clone());
+        let config = tls::client_config(&self.roots(), None, &[b"h2"]).unwrap();
+        let (client, steering) = Client::steered(list, names, config);
+        let standings = watch::Sender::default();
+        self.tasks.spawn_loop(TaskKind::logged("steering"), steering.run(standings.subscribe()));
+        (client, standings)
     }
 
     fn client(&self, servers: &[SocketAddr]) -> Client {
@@ -291,4 +303,34 @@ async fn rare_requests_of_a_node_share_one_connection() {
     client.get::<ConfigMap>("a", "x").await.unwrap();
     assert_eq!(*cluster.connections.borrow(), 1);
     cluster.tasks.stop().await;
+}
+
+#[tokio::test]
+async fn a_node_waits_for_a_late_server_and_takes_all_requests_from_a_silent_one() {
+    for is_connected in [true, false] {
+        let cluster = Cluster::new();
+        let (slow, stall) = cluster.stalling(cluster.server("slow").await.0).await;
+        let (other, _power) = cluster.server("other").await;
+        let (client, standings) = cluster.steered([slow, other]);
+        let name = async || client.get::<ConfigMap>("a", "x").await.unwrap().metadata.name.unwrap();
+        if is_connected {
+            stall.send_replace(false);
+            assert_eq!(name().await, "slow");
+            stall.send_replace(true);
+        }
+        let judging = async {
+            // Other clients would have left by then.
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            assert_eq!(*cluster.connections.borrow(), 1);
+            let judged = [(slow, Standing::Silent), (other, Standing::Answering)];
+            standings.send_replace(judged.map(|(server, how)| (server.to_string(), how)).into());
+        };
+        let requests = futures::future::join_all((0..10).map(|_| name()));
+        let both = async { tokio::join!(requests, judging) };
+        // This is shorter than the last resort of a connection.
+        let (names, ()) = tokio::time::timeout(Duration::from_secs(30), both).await.unwrap();
+        assert_eq!(names, ["other"; 10]);
+        assert_eq!(*cluster.connections.borrow(), 2, "no request has tried again");
+        cluster.tasks.stop().await;
+    }
 }

@@ -1,5 +1,5 @@
-//! The node's side: requests confirmations for its own pods, and confirms for the pods of all
-//! nodes.
+//! The node's side: requests confirmations for its own pods, and answers the checks of servers
+//! that have no report of this node.
 
 use std::{
     collections::HashMap,
@@ -33,8 +33,8 @@ use crate::{
 };
 
 /// How often open checks are polled. An event for each finished request would slow Ingress down.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
-const POLL_MAX: Duration = Duration::from_millis(80);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
+pub(crate) const POLL_MAX: Duration = Duration::from_millis(80);
 /// The delay before one more server is asked. The previous server may be gone, or may have no
 /// tunnel to some node.
 const NEXT_SERVER_AFTER: Duration = Duration::from_millis(300);
@@ -46,9 +46,9 @@ type Link = mpsc::Sender<(Ask, mpsc::Sender<()>)>;
 /// The confirmations of one node.
 pub struct Agent {
     services: Store<Service>,
-    slices: SliceStore,
-    size: ClusterSize,
-    is_free: Box<IsFree>,
+    pub(crate) slices: SliceStore,
+    pub(crate) size: ClusterSize,
+    pub(crate) is_free: Box<IsFree>,
     /// The request queue of each server, oldest first.
     links: Mutex<Vec<(String, Link)>>,
     next_id: AtomicU64,

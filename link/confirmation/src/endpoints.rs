@@ -39,13 +39,19 @@ pub(crate) fn removal(
         }
         for (slice, entry) in entries {
             revision = revision.max(slice.metadata.resource_version.as_ref()?.parse().ok()?);
-            let address = entry.address;
-            let ports = slice.ports.iter().flatten();
-            let ports = ports.filter_map(|port| u16::try_from(port.port?).ok());
-            endpoints.extend(ports.map(|port| SocketAddr::new(address, port)));
+            endpoints.extend(addresses(slice, entry));
         }
     }
     Some(Removal { revision, endpoints: endpoints.into_iter().collect() })
+}
+
+/// Returns the address of an entry with each port of its slice.
+pub(crate) fn addresses(
+    slice: &EndpointSlice,
+    entry: &Endpoint,
+) -> impl Iterator<Item = SocketAddr> {
+    let ports = slice.ports.iter().flatten().filter_map(|port| u16::try_from(port.port?).ok());
+    ports.map(|port| SocketAddr::new(entry.address, port))
 }
 
 /// Returns whether an endpoint reflects the pod's termination. For a deleted pod, being not ready

@@ -2,22 +2,28 @@
 //! signal.
 //!
 //! ```text
-//! the pod's agent -- Ask --> a server -- Check --> all live agents
-//!                 <- Confirmed --     <-- Free --
+//! the pod's agent -- Ask --> a server <-- Report -- all live agents
+//!                 <- Confirmed --
 //! ```
 //!
-//! Messages travel on a channel of the tunnels, and all state is in memory. There is no negative
+//! Agents report by themselves, so a pod causes no message to other nodes. Only a node without a
+//! report, such as one of release 0.3.0, gets a `Check` for each pod, and answers with `Free`.
+//!
+//! Messages travel on channels of the tunnels, and all state is in memory. There is no negative
 //! response: after any failure, the kubelet's timeout ends the wait.
 
 mod agent;
+mod ended;
 mod endpoints;
+mod reporter;
 mod server;
 mod wire;
 
 pub use self::{
     agent::Agent,
+    reporter::Reporter,
     server::{Cluster, Server},
-    wire::{CHANNEL, lifetime},
+    wire::{CHANNEL, REPORT_CHANNEL, lifetime},
 };
 
 #[cfg(test)]

@@ -1,9 +1,18 @@
-//! The server's side: forwards one node's request to all nodes, and collects their confirmations.
+//! The server's side: confirms a node's request when the reports or answers of all nodes allow it.
 
+mod reports;
 mod requests;
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
+use kontiki_base::tasks::OnDrop;
 use kontiki_client::{ClusterSize, Pacer};
 use kontiki_tunnel::{Channel, ChannelError};
 use parking_lot::Mutex;
@@ -46,13 +55,36 @@ pub struct Server {
     cluster: Box<dyn Cluster>,
     requests: Mutex<PendingRequests>,
     added: watch::Sender<()>,
+    report_channels: AtomicU64,
 }
 
 impl Server {
     pub fn new(cluster: impl Cluster) -> Arc<Server> {
         let requests = Mutex::default();
         let added = watch::Sender::new(());
-        Arc::new(Server { cluster: Box::new(cluster), requests, added })
+        Arc::new(Server {
+            cluster: Box::new(cluster),
+            requests,
+            added,
+            report_channels: AtomicU64::new(0),
+        })
+    }
+
+    /// Takes the reports of one node until its channel ends.
+    pub async fn take_reports(self: Arc<Self>, mut channel: Channel) {
+        let node = channel.peer.as_str();
+        let number = self.report_channels.fetch_add(1, Relaxed);
+        let _withdrawal = OnDrop(|| self.requests.lock().withdraw_report(node, number));
+        loop {
+            for _ in 0..BURST {
+                match channel.receiver.receive().await {
+                    Ok(Some(report)) => self.requests.lock().record_report(node, number, report),
+                    Ok(None) => self.requests.lock().withdraw_report(node, number),
+                    Err(error) => return tracing::debug!(node, "reports have ended: {error}"),
+                }
+            }
+            sleep(BURST_PAUSE).await;
+        }
     }
 
     /// Serves the channel of one node until it ends.
@@ -122,8 +154,9 @@ impl Server {
             ToServer::Ask(ask) => match self.admit(node, &ask) {
                 Ok(()) => {
                     let nodes = self.cluster.live_nodes();
-                    self.requests.lock().add(ask, nodes, reply.clone(), Instant::now());
-                    self.added.send_replace(());
+                    if self.requests.lock().add(ask, nodes, reply.clone(), Instant::now()) {
+                        self.added.send_replace(());
+                    }
                 }
                 Err(refusal) => tracing::debug!(node, pod = ask.pod, "no confirmation: {refusal}"),
             },

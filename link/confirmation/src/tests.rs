@@ -1,5 +1,7 @@
 //! Agents and servers on channels in memory, with a paused clock.
 
+mod reports;
+
 use std::{
     net::{IpAddr, SocketAddr},
     sync::Arc,

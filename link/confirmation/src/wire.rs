@@ -1,11 +1,14 @@
 //! The messages of the channel, and their limits.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 /// The name of the channel on tunnels.
 pub const CHANNEL: &str = "confirmations";
+/// The name of the channel on which a node sends its [`Report`]s. It sends `null` while it uses too
+/// many endpoints to name them, and then gets checks.
+pub const REPORT_CHANNEL: &str = "endpoint-reports";
 
 /// How long a request is kept in a small cluster.
 pub(crate) const LIFETIME: Duration = Duration::from_secs(2);
@@ -15,6 +18,8 @@ pub(crate) const QUESTIONS_MAX: usize = 4_096;
 pub(crate) const PER_NODE_MAX: usize = 256;
 /// The maximum number of endpoints of one pod.
 pub(crate) const ENDPOINTS_MAX: usize = 128;
+/// The maximum number of endpoints in a report. It keeps a report within the limit of a channel.
+pub(crate) const IN_USE_MAX: usize = 1_000;
 /// The maximum number of ids in one message.
 pub(crate) const IDS_MAX: usize = 256;
 /// The maximum size of a message to a server. Messages within the limits above are smaller.
@@ -24,6 +29,16 @@ pub(crate) const TO_SERVER_BYTES_MAX: usize = 8 << 10;
 /// and then the request has to reach all other nodes. Each step may take one batch interval.
 pub fn lifetime(batch_interval: Duration) -> Duration {
     LIFETIME + 2 * batch_interval
+}
+
+/// What a node still does with endpoints that have ended. Each report replaces the previous one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Report {
+    /// The node uses no endpoint that has ended up to this revision, except those in `in_use`.
+    pub(crate) revision: u64,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) in_use: BTreeSet<SocketAddr>,
 }
 
 /// The endpoints that a pod leaves.

@@ -35,6 +35,8 @@ const UNAVAILABLE_PAUSE: Duration = Duration::from_millis(500);
 const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// How long an open stream may be silent before it is reopened, unless its server names a limit.
 const SILENCE_MAX: Duration = wire::PROGRESS_INTERVAL.saturating_add(Duration::from_secs(10));
+/// How many sets a stream may deliver in vain before it is replaced.
+const DROPPED_SETS_MAX: usize = 32;
 
 static RECEIVED: LazyLock<IntCounter> = LazyLock::new(|| {
     register_int_counter!(
@@ -71,11 +73,13 @@ impl Feed {
             client: client.clone(),
             tasks: tasks.clone(),
             subscribed: BTreeSet::new(),
+            stream: None,
             watches: None,
             is_server_behind: false,
             is_silent: false,
             was_refused: false,
             silence_max: SILENCE_MAX,
+            heard: Instant::now(),
         };
         // The loop is vital: without it, the node would look healthy with frozen rules. Its handlers
         // also keep caches that only a new process rebuilds.
@@ -88,6 +92,8 @@ struct Follower {
     client: Client,
     tasks: Tasks,
     subscribed: BTreeSet<SetId>,
+    /// The open stream, if it can be extended.
+    stream: Option<Extendable>,
     /// The informers that stand in for the feed.
     watches: Option<Tasks>,
     is_server_behind: bool,
@@ -96,6 +102,36 @@ struct Follower {
     /// Whether no server has granted the last request for a stream.
     was_refused: bool,
     silence_max: Duration,
+    /// The time from which the silence of the stream counts.
+    heard: Instant,
+}
+
+/// How long a stream is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Until {
+    /// Until the subscription or the server has to change.
+    NeedsChange,
+    /// The same for a new stream, which must deliver a frame however often the needs change.
+    NeedsChangeAfterFrame,
+    Retry(Instant),
+}
+
+impl Until {
+    fn retry_after(wait: Duration) -> Until {
+        Until::Retry(Instant::now() + wait.max(RETRY_FIRST))
+    }
+}
+
+async fn post(client: &Client, subscription: &Subscription) -> Result<Body, Error> {
+    client
+        .open(Method::POST, wire::PATH, Some(("application/json", wire::line(subscription))))
+        .await
+}
+
+struct Extendable {
+    id: u64,
+    /// The sets that the stream delivers, including those that the node has dropped since.
+    sets: BTreeSet<SetId>,
 }
 
 impl Follower {
@@ -108,7 +144,7 @@ impl Follower {
             let started = Instant::now();
             let outcome = self.follow(former.take()).await;
             // The watches for old servers do not tell how current they are.
-            if self.watches.is_none() {
+            if self.watches.is_none() && outcome.is_err() {
                 self.feed.lag.begin();
             }
             let was_open = !matches!(outcome, Err(Ended::Refused(_)));
@@ -132,18 +168,33 @@ impl Follower {
         }
     }
 
-    /// Replaces the previous stream with a new stream. Returns the open stream when the
+    /// Extends the previous stream, or replaces it with a new one. Returns the open stream when the
     /// subscription or the server has to change.
-    async fn follow(&mut self, former: Option<Body>) -> Result<Body, Ended> {
+    async fn follow(&mut self, mut former: Option<Body>) -> Result<Body, Ended> {
+        if let Some(body) = former.take_if(|_| !self.is_server_behind && !self.is_silent) {
+            match self.extend().await.map_err(|error| error.retry_after()) {
+                Ok(true) => {
+                    self.was_refused = false;
+                    return self.read(body, Until::NeedsChange).await;
+                }
+                Err(Some(wait)) => return self.read(body, Until::retry_after(wait)).await,
+                Ok(false) | Err(None) => former = Some(body),
+            }
+        }
+        if former.is_some() {
+            self.feed.lag.begin();
+        }
         let client =
             if former.is_some() { self.client.without_retries() } else { self.client.clone() };
         let opened = self.open(&client, former.is_some() && !self.is_silent).await;
         self.was_refused = opened.is_err();
+        self.heard = Instant::now();
         let error = match opened {
             Ok(body) => {
                 drop(former);
                 self.silence_max = SILENCE_MAX;
-                return self.read(body, None).await;
+                self.stream = None;
+                return self.read(body, Until::NeedsChangeAfterFrame).await;
             }
             Err(error) => error,
         };
@@ -159,23 +210,46 @@ impl Follower {
         };
         tracing::debug!("keeping the former stream of the feed for {wait:?}: {error}");
         self.update_lag();
-        self.read(body, Some(Instant::now() + wait.max(RETRY_FIRST))).await
+        self.read(body, Until::retry_after(wait)).await
     }
 
-    async fn open(&mut self, client: &Client, has_stream: bool) -> Result<Body, Error> {
-        // This stream satisfies all requests to reopen that were made so far.
-        std::pin::pin!(self.feed.reopen.notified()).enable();
+    /// Returns the subscription for what the node wants now.
+    fn update_subscription(&mut self) -> Subscription {
+        // This covers all changes of the node's needs so far.
+        std::pin::pin!(self.feed.needs_changed.notified()).enable();
         let wanted = self.feed.wanted.lock().clone();
         self.subscribe(wanted);
         let known = self.feed.position.borrow().sets.clone();
         let missing = &self.subscribed - &known;
+        Subscription { since: self.feed.revision(), missing, known, ..Subscription::default() }
+    }
+
+    /// Adds the missing sets to the open stream. Returns `false` if a new stream is needed.
+    ///
+    /// Sets are never taken out of a stream. Frames are under way, so a set that is dropped and
+    /// added again could otherwise lack the changes in between.
+    async fn extend(&mut self) -> Result<bool, Error> {
+        let subscription = self.update_subscription();
+        let Some(stream) = &mut self.stream else { return Ok(false) };
+        stream.sets.extend(&self.subscribed);
+        if stream.sets.len() > self.subscribed.len() + DROPPED_SETS_MAX {
+            return Ok(false);
+        }
+        if subscription.missing.is_empty() {
+            return Ok(true);
+        }
+        let subscription = Subscription { extends: Some(stream.id), ..subscription };
+        let mut body = post(&self.client.without_retries(), &subscription).await?;
+        // The request may have gone to a server of release 0.3.0, which begins a new stream.
+        Ok(body.frame().await.is_none())
+    }
+
+    async fn open(&mut self, client: &Client, has_stream: bool) -> Result<Body, Error> {
+        let mut subscription = self.update_subscription();
         // Once all servers have refused, one that is behind will do for what the node lacks.
-        let needs_current = !self.was_refused || has_stream && missing.is_empty();
-        let subscription =
-            Subscription { since: self.feed.revision(), missing, known, needs_current };
-        client
-            .open(Method::POST, wire::PATH, Some(("application/json", wire::line(&subscription))))
-            .await
+        subscription.needs_current =
+            !self.was_refused || has_stream && subscription.missing.is_empty();
+        post(client, &subscription).await
     }
 
     fn subscribe(&mut self, sets: BTreeSet<SetId>) {
@@ -186,34 +260,33 @@ impl Follower {
         self.subscribed = sets;
     }
 
-    /// Applies frames until the deadline `until` or, if it is `None`, until the subscription or the
-    /// server has to change. Returns the stream at a frame boundary.
-    async fn read(&mut self, mut body: Body, until: Option<Instant>) -> Result<Body, Ended> {
+    /// Applies frames, and returns the stream at a frame boundary.
+    async fn read(&mut self, mut body: Body, until: Until) -> Result<Body, Ended> {
         let mut frames = Frames::default();
-        let mut has_frame = until.is_some();
+        let mut has_frame = until != Until::NeedsChangeAfterFrame;
         frames.discards_records = self.feed.role == Role::Discards;
         loop {
-            // Each stream must deliver at least one whole frame, however often the subscription
-            // changes.
             let may_leave = has_frame && frames.is_between_frames();
             let due = async {
                 match until {
-                    Some(until) => sleep_until(until).await,
-                    None if self.is_server_behind => {}
-                    None => self.feed.reopen.notified().await,
+                    Until::Retry(time) => sleep_until(time).await,
+                    _ if self.is_server_behind => {}
+                    _ => self.feed.needs_changed.notified().await,
                 }
             };
             let next = tokio::select! {
                 biased;
                 () = due, if may_leave => return Ok(body),
                 next = body.frame() => next.ok_or(Ended::Closed)??,
-                () = sleep(self.silence_max) => {
+                () = sleep_until(self.heard + self.silence_max) => {
                     // The stream is kept until another one is open, because a server that is only
                     // overloaded may refuse that.
                     self.is_silent = true;
+                    self.heard = Instant::now();
                     return may_leave.then_some(body).ok_or(Ended::Silent(self.silence_max));
                 }
             };
+            self.heard = Instant::now();
             let mut chunk = next.into_data().unwrap_or_default();
             RECEIVED.inc_by(chunk.len() as u64);
             while let Some((header, records)) = frames.next(&mut chunk)? {
@@ -222,6 +295,9 @@ impl Follower {
                 self.is_silent = false;
                 if let Some(seconds) = header.silence_max {
                     self.silence_max = Duration::from_secs(seconds.into());
+                }
+                if let Some(id) = header.stream {
+                    self.stream = Some(Extendable { id, sets: self.subscribed.clone() });
                 }
                 self.apply(header, &records)?;
                 self.update_lag();
@@ -245,7 +321,10 @@ impl Follower {
         let is_subscribed = |id: &SetId| self.subscribed.contains(id);
         if feed.role == Role::Applies {
             feed.objects.apply(&header, records, &feed.name, |id, change| {
-                if is_subscribed(&id) {
+                // Changes of a set that was dropped and added again arrive before the whole set.
+                let applies = matches!(change, SetChange::Whole(_))
+                    || feed.position.borrow().sets.contains(&id);
+                if is_subscribed(&id) && applies {
                     feed.set_changed(id, change);
                 }
             })?;

@@ -50,10 +50,10 @@ pub struct Feed {
     /// How long the node has been without a stream that delivers current frames.
     pub lag: Lag,
     pub(crate) name: String,
-    pub(crate) role: Role,
+    pub role: Role,
     pub(crate) position: watch::Sender<Position>,
     pub(crate) wanted: Mutex<BTreeSet<SetId>>,
-    pub(crate) reopen: Notify,
+    pub(crate) needs_changed: Notify,
     pub(crate) is_watching: watch::Sender<bool>,
     on_set: OnceLock<OnSet>,
     /// The revision at which each of the node's pods was first seen.
@@ -73,7 +73,7 @@ impl Feed {
             role,
             position: watch::Sender::default(),
             wanted: Mutex::default(),
-            reopen: Notify::new(),
+            needs_changed: Notify::new(),
             is_watching: watch::Sender::new(false),
             on_set: OnceLock::new(),
             arrivals: Mutex::default(),
@@ -102,8 +102,8 @@ impl Feed {
         }
         if let Some(new) = new {
             self.arrivals.lock().insert(new.uid().to_owned(), revision_of(new));
-            // A new stream delivers the latest revision without waiting for the batch interval.
-            self.reopen.notify_one();
+            // A server of release 0.3.0 sends the pod's revision promptly only on a new stream.
+            self.needs_changed.notify_one();
         }
     }
 
@@ -166,7 +166,7 @@ impl Feed {
         let mut wanted = self.wanted.lock();
         if *wanted != sets {
             *wanted = sets;
-            self.reopen.notify_one();
+            self.needs_changed.notify_one();
         }
     }
 

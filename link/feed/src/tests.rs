@@ -204,3 +204,37 @@ async fn a_node_lags_with_a_server_that_is_behind_or_silent_and_looks_for_anothe
     sleep(Duration::from_secs(1)).await;
     assert_eq!(feed.lag.elapsed(), Duration::ZERO, "the server was only overloaded");
 }
+
+#[tokio::test(start_paused = true)]
+async fn new_pods_and_sets_keep_a_stream_that_can_be_extended() {
+    let (client, mut opened) = server();
+    let [first, second] = ["first", "second"].map(SetId::new);
+    let feed = Feed::new("n", Default::default(), Role::Applies, Default::default());
+    feed.start(&client, &Tasks::new());
+    let header = Header { revision: 5, stream: Some(42), ..Header::default() };
+    let (_, stream) = answer(&mut opened, 200, &line(&header)).await;
+    let pod =
+        Pod::read(&json!({"metadata": {"name": "p", "uid": "u", "resourceVersion": "6"}})).unwrap();
+    feed.own_pods.apply(pod.clone(), 6);
+    stream.unbounded_send(frame(6, false, "a", &[]).into()).unwrap();
+    assert_eq!(feed.caught_up(&pod).await, Ok(()));
+
+    for revision in [7, 8] {
+        feed.want([first].into());
+        let (asked, reply) = opened.next().await.unwrap();
+        assert_eq!((asked.extends, asked.missing), (Some(42), [first].into()));
+        reply.send(Response::new(Body::empty())).unwrap();
+        stream.unbounded_send(frame(revision, false, "a", &[first]).into()).unwrap();
+        feed.has_sets().await;
+        feed.want([].into());
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(feed.lag.elapsed(), Duration::ZERO);
+    }
+
+    // The next request reaches another server, which does not have the stream.
+    feed.want([second].into());
+    answer(&mut opened, 410, b"").await;
+    let (asked, _open) = answer(&mut opened, 200, &frame(9, false, "b", &[second])).await;
+    assert_eq!((asked.extends, asked.since, asked.missing), (None, 8, [second].into()));
+    assert!(stream.is_closed());
+}

@@ -29,6 +29,9 @@ pub struct Subscription {
     /// Whether a server that is behind is to refuse at once, so that the node tries another one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub needs_current: bool,
+    /// Asks to add `missing` to the open stream with this id. The response is then empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub extends: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +57,10 @@ pub struct Header {
     /// release 0.3.0 do not say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silence_max: Option<u16>,
+    /// The id of the stream, in its first frame. A stream with an id can be extended, and sends a
+    /// frame at once when its node gets a pod. Streams of release 0.3.0 have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stream: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

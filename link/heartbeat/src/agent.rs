@@ -1,7 +1,6 @@
 //! The agent's side: probes its peers, and sends the results to every server as its heartbeat.
 
 mod answers;
-mod progress;
 mod standings;
 
 use std::{
@@ -16,11 +15,12 @@ use kontiki_tunnel::{Channel, ChannelError, Channels};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::sleep};
 
-use self::{answers::LatestResponses, progress::Progress, standings::Silences};
+use self::{answers::LatestResponses, standings::Silences};
 use crate::{
     WorkTracker,
     fencing::{BootTime, Collector, Deadlines},
     probe::Prober,
+    progress::Progress,
     wire::{CHANNEL, Heartbeat, HeartbeatResponse},
 };
 
@@ -30,6 +30,8 @@ const UNANSWERED_MAX: usize = 8;
 /// The allowance for network delay. A tunnel counts as stalled after two heartbeat intervals plus
 /// this time without a response.
 const ANSWER_DELAY_MAX: Duration = Duration::from_millis(250);
+/// Heartbeats replace renewals of the Lease, so they stop when the kubelet has hung for this long.
+const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// The heartbeats of one node. Cheap to clone.
 #[derive(Clone)]
@@ -77,6 +79,11 @@ impl Heartbeats {
         self.standings.subscribe()
     }
 
+    /// Changes with each heartbeat. Another channel can then share the heartbeat's packet.
+    pub fn beats(&self) -> watch::Receiver<Heartbeat> {
+        self.latest.subscribe()
+    }
+
     /// Makes the heartbeats report the node's work, and returns the tracker that they read.
     pub fn report_work(&self) -> Arc<WorkTracker> {
         self.work.get_or_init(Arc::default).clone()
@@ -116,9 +123,8 @@ impl Heartbeats {
         let mut prober = Prober::open();
         let mut previous_beat = Instant::now();
         loop {
-            let now = Instant::now();
-            let has_majority = self.answers.lock().have_majority(now - previous_beat, now);
-            previous_beat = now;
+            let has_majority = self.answers.lock().majority_serves(previous_beat);
+            previous_beat = Instant::now();
             let interval = self.beat(&mut prober, &servers);
             let standings =
                 self.silences.lock().end_beat(&servers.borrow(), interval, has_majority);
@@ -152,7 +158,7 @@ impl Heartbeats {
         loop {
             tokio::select! { biased;
                 _ = latest.changed(), if unanswered.len() < UNANSWERED_MAX => {
-                    if self.progress.has_stalled() {
+                    if self.progress.has_stalled_for(STALL_MAX) {
                         continue;
                     }
                     let heartbeat = latest.borrow_and_update().clone();
@@ -162,7 +168,11 @@ impl Heartbeats {
                 answer = channel.receiver.receive::<HeartbeatResponse>() => {
                     let answer = answer?;
                     let Some(sent) = unanswered.pop_front() else { return Ok(()) };
-                    self.silences.lock().record_answer(&channel.peer);
+                    if answer.is_stalled {
+                        self.silences.lock().record_stall(&channel.peer);
+                    } else {
+                        self.silences.lock().record_answer(&channel.peer);
+                    }
                     let interval = self.record(sent, answer);
                     channel.watchdog.feed(interval * 2 + ANSWER_DELAY_MAX);
                 }

@@ -5,6 +5,7 @@ pub mod detector;
 mod fault;
 pub mod fencing;
 pub mod probe;
+pub mod progress;
 mod reachability;
 pub mod wire;
 mod work;

@@ -65,4 +65,8 @@ pub struct HeartbeatResponse {
     /// Whether the node's rules are stale in comparison with those of the other nodes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_stale_rules: bool,
+    /// Whether the threads that serve requests hang, or no connection can be accepted. For its choice
+    /// of a server, the node then takes this answer for none.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stalled: bool,
 }

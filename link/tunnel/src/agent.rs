@@ -54,9 +54,9 @@ const SERVERS_MAX: usize = 16;
 const PACE_MIN: Duration = Duration::from_millis(500);
 /// How long a new tunnel may take to feed the watchdog.
 const FIRST_FEED_MAX: Duration = Duration::from_secs(5);
-/// How long a tunnel may be stalled while its packets are acknowledged. The server is probably
-/// slow, and a handshake would slow it further; but a proxy on the way may also have lost it.
-const ACKNOWLEDGED_STALL_MAX: Duration = Duration::from_secs(30);
+/// For how many of the watchdog's timeouts a tunnel is kept while its packets are acknowledged. The
+/// server is probably slow, and a handshake would slow it further; but a proxy may also have hung.
+const ACKNOWLEDGED_STALLS_MAX: u32 = 20;
 /// Time limit of a connection to a pod: one lost packet is sent again after a second.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Idle time after which a connection is closed: the kubelet's limit of streams.
@@ -194,7 +194,7 @@ impl Service {
             let replacing = async move {
                 sleep(limit?).await;
                 let stalled = Instant::now();
-                while !queue.is_stuck() && stalled.elapsed() < ACKNOWLEDGED_STALL_MAX {
+                while !queue.is_stuck() && stalled.elapsed() < limit? * ACKNOWLEDGED_STALLS_MAX {
                     sleep(PACE_MIN).await;
                 }
                 Some(self.open(server, watchdog).await)

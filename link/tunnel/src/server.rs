@@ -1,6 +1,7 @@
 //! The server's side: accepts the tunnels of agents, keeps them by node, and opens their channels.
 
 mod connection;
+mod thread;
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +14,7 @@ use http::{HeaderValue, Response, StatusCode, header, request::Parts};
 use hyper::upgrade::OnUpgrade;
 use kontiki_base::{
     errors::error_chain,
-    tasks::{TaskKind, Tasks},
+    tasks::{TaskError, TaskKind, Tasks},
     tls::peer::{PeerCertificates, Validity},
 };
 use parking_lot::RwLock;
@@ -24,7 +25,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub use self::connection::{Failure, Tunnel};
+pub use self::{
+    connection::{Failure, Tunnel},
+    thread::{beside_requests, beside_tunnels},
+};
 use super::{Channel, Channels, PROTOCOL, channel::Handler};
 
 const TUNNEL: TaskKind = TaskKind::logged("tunnel");
@@ -95,7 +99,7 @@ struct Reservation {
 impl Agents {
     /// Creates an empty registry. Its tunnels and channels end when `tasks` are stopped.
     pub fn new(tasks: &Tasks) -> Agents {
-        Agents { state: Arc::default(), count: watch::Sender::new(0), tasks: tasks.child() }
+        Agents { state: Arc::default(), count: watch::Sender::new(0), tasks: beside_tunnels(tasks) }
     }
 
     /// Accepts an agent's upgrade request, and returns the 101 response. The caller must have
@@ -129,7 +133,7 @@ impl Agents {
     /// Opens the channel `name` on every current and future tunnel whose agent supports it, and
     /// calls `handler`. The handler's future is dropped when the tunnel ends. If the handler
     /// returns, the channel is reopened. A node may have several tunnels at once; its newest tunnel
-    /// is the active one.
+    /// is the active one. Handlers run [beside the tunnels](beside_tunnels).
     pub fn serve<H, F>(&self, name: &'static str, handler: H)
     where
         H: Fn(Channel) -> F + Send + Sync + 'static,
@@ -217,12 +221,12 @@ impl Reservation {
     /// connections through the tunnel survive the expiry.
     async fn keep(&self, agent: OnUpgrade, expires: Duration) {
         let held = async {
-            let (tunnel, driver) = Tunnel::start(agent.await?).await?;
+            let (tunnel, driver) = Tunnel::start(thread::adopt(agent.await?)?).await?;
             self.fill(tunnel);
-            driver.await
+            Ok::<(), TaskError>(driver.await?)
         };
         if let Ok(Err(error)) = timeout(expires, held).await {
-            tracing::debug!(node = self.node, "tunnel lost: {}", error_chain(&error));
+            tracing::debug!(node = self.node, "tunnel lost: {}", error_chain(&*error));
         }
     }
 

@@ -13,7 +13,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
 };
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::{
     interfaces::{self, Interface},
@@ -32,6 +32,7 @@ pub struct Announcer {
     held: Mutex<HeldAddresses>,
     links: Mutex<BTreeMap<u32, (Arc<Link>, CancellationToken)>>,
     changed: Notify,
+    published: watch::Sender<BTreeSet<IpAddr>>,
 }
 
 impl Announcer {
@@ -45,6 +46,11 @@ impl Announcer {
     /// The addresses that this host announces.
     pub fn addresses(&self) -> BTreeSet<IpAddr> {
         self.held.lock().addresses()
+    }
+
+    /// Changes with the addresses that this host announces.
+    pub(super) fn changes(&self) -> watch::Receiver<BTreeSet<IpAddr>> {
+        self.published.subscribe()
     }
 
     /// Returns this host's own address in the network of an offered address.
@@ -79,6 +85,7 @@ impl Announcer {
             link.join(&addresses.iter().filter_map(on_link).collect::<Vec<_>>());
         }
         self.changed.notify_one();
+        self.published.send_if_modified(|known| std::mem::replace(known, addresses) != *known);
     }
 
     /// Opens the interfaces on which `offered` addresses can be announced, and closes the others.

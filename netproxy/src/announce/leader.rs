@@ -1,8 +1,9 @@
 //! The leader's choice: which node announces which address. Pure.
 //!
-//! Every server keeps the last report of each node, so a new leader knows at once which nodes are
-//! missing. There is no timer: each incoming report triggers the reassignment of the addresses of
-//! overdue nodes.
+//! Every server keeps the last reports of the holders and of a few stand-ins, so a new leader knows
+//! at once which nodes are missing. There is no timer: each of their reports triggers the
+//! reassignment of the addresses of overdue nodes. The other nodes report rarely, and the first one
+//! that finds a vacancy stays.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,6 +25,14 @@ const CURRENT: Duration = Duration::from_secs(4);
 
 /// Nodes are forgotten after this time.
 const FORGOTTEN: Duration = Duration::from_secs(60);
+
+/// How many nodes stand by for each address, including its holder. Addresses are spread over them.
+const CANDIDATES: usize = 8;
+
+/// The resting nodes together send a report in this time, which is how soon a vacancy is filled.
+const REST_PER_NODE_MS: usize = 20;
+const REST_MIN_MS: usize = 1_000;
+const REST_MAX_MS: usize = 30_000;
 
 /// The nodes that announce addresses, as one server sees them.
 #[derive(Debug, Default)]
@@ -50,8 +59,8 @@ impl Node {
     fn new(report: AnnouncementReport, previous: Option<&Node>, now: Instant) -> Node {
         let recent = previous.filter(|node| now - node.heard < CURRENT);
         let since = recent.and_then(|node| node.current_since).unwrap_or(now);
-        let is_current = rules_age(&report).is_some_and(|age| age < CURRENT);
-        Node { heard: now, report, current_since: is_current.then_some(since) }
+        let current_since = is_current(&report).then_some(since);
+        Node { heard: now, report, current_since }
     }
 }
 
@@ -59,7 +68,59 @@ fn rules_age(report: &AnnouncementReport) -> Option<Duration> {
     report.rules_age_ms.map(|age| Duration::from_millis(age.into()))
 }
 
+fn is_behind(report: &AnnouncementReport) -> bool {
+    rules_age(report).is_some_and(|age| age >= BEHIND)
+}
+
+fn is_current(report: &AnnouncementReport) -> bool {
+    rules_age(report).is_some_and(|age| age < CURRENT)
+}
+
+/// Ranks nodes as stand-ins. Only a current one can relieve a holder that is behind.
+fn fitness(report: &AnnouncementReport) -> (bool, bool) {
+    (is_current(report), !is_behind(report))
+}
+
 impl Nodes {
+    /// Keeps nodes that report by requests from becoming overdue while this server is late with
+    /// its requests.
+    pub fn excuse_requests(&mut self, now: Instant) {
+        for node in self.nodes.values_mut() {
+            if node.report.is_request && now - node.heard <= OVERDUE {
+                node.heard = now;
+            }
+        }
+    }
+
+    /// Forgets a node for whose addresses enough others stand by, and returns the response that lets
+    /// it rest. Returns `None` if its report has to be [handled](Nodes::handle_report).
+    pub fn let_rest(
+        &mut self,
+        name: &str,
+        report: &AnnouncementReport,
+        cluster_size: usize,
+        now: Instant,
+    ) -> Option<AnnouncementResponse> {
+        let is_holder = !report.held.is_empty() || self.holders.values().any(|one| one == name);
+        if is_holder || report.offered.is_empty() {
+            return None;
+        }
+        let others = self.nodes.iter().filter(|(other, node)| {
+            let is_as_good = fitness(&node.report) >= fitness(report);
+            *other != name && now - node.heard <= OVERDUE && is_as_good
+        });
+        let is_covered = |address| {
+            let mut able = others.clone().filter(|(_, node)| node.report.offered.contains(address));
+            able.nth(CANDIDATES - 1).is_some()
+        };
+        if !report.offered.iter().all(is_covered) {
+            return None;
+        }
+        self.nodes.remove(name);
+        let rest_ms = cluster_size.saturating_mul(REST_PER_NODE_MS).clamp(REST_MIN_MS, REST_MAX_MS);
+        Some(AnnouncementResponse { rest_ms: rest_ms.try_into().ok(), ..Default::default() })
+    }
+
     /// Records a node's report, and returns the response. `term` is this server's term if it is the
     /// leader.
     pub fn handle_report(
@@ -99,6 +160,7 @@ impl Nodes {
             term,
             addresses: own.map(|(address, _)| *address).collect(),
             forward: self.former_holders.predecessors(name, &self.holders, now),
+            rest_ms: None,
         }
     }
 
@@ -123,9 +185,8 @@ impl Nodes {
             .filter(|node| node.current_since.is_some_and(|since| now - since >= BEHIND))
             .collect();
         let may_hold = |report: &AnnouncementReport, address: &IpAddr| {
-            let is_behind = rules_age(report).is_some_and(|age| age >= BEHIND);
             let has_better = || current.iter().any(|node| node.report.offered.contains(address));
-            report.offered.contains(address) && !(is_behind && has_better())
+            report.offered.contains(address) && !(is_behind(report) && has_better())
         };
         self.holders.retain(|address, holder| {
             alive.get(holder).is_some_and(|report| may_hold(report, address))
@@ -176,6 +237,38 @@ mod tests {
             format!("{name} {}", addresses.join(","))
         };
         lines.iter().map(answer).collect()
+    }
+
+    #[test]
+    fn few_nodes_stand_by_and_a_vacancy_goes_to_the_next_that_reports() {
+        let mut nodes = Nodes::default();
+        let start = Instant::now();
+        let address = |last: u8| IpAddr::from([10, 0, 0, last]);
+        let usual = AnnouncementReport { offered: [address(1)].into(), ..Default::default() };
+        let mut stays = |number: u32, report: &AnnouncementReport, millis| {
+            let name = number.to_string();
+            let now = start + Duration::from_millis(millis);
+            let rest = nodes.let_rest(&name, report, 1000, now);
+            match &rest {
+                Some(response) => assert_eq!(response.rest_ms, Some(20_000)),
+                None => drop(nodes.handle_report(&name, report.clone(), None, now)),
+            }
+            rest.is_none()
+        };
+        assert!((0..1000).filter(|number| stays(*number, &usual, 0)).eq(0..8));
+        assert!((2..1000).filter(|number| stays(*number, &usual, 400)).eq(2..8));
+        assert!((2..1000).filter(|number| stays(*number, &usual, 600)).eq(2..10));
+
+        let behind = AnnouncementReport { rules_age_ms: Some(9_000), ..usual.clone() };
+        assert!((2..1000).filter(|number| stays(*number, &behind, 800)).eq(2..10));
+        assert!(stays(20, &usual, 800), "it is the only node that is not behind");
+        let current = AnnouncementReport { rules_age_ms: Some(0), ..usual.clone() };
+        assert!((30..1000).filter(|number| stays(*number, &usual, 800)).eq(30..37));
+        assert!(stays(40, &current, 800), "the others do not say that they are current");
+        let holding = AnnouncementReport { held: usual.offered, ..behind.clone() };
+        assert!(stays(21, &holding, 800));
+        let further = AnnouncementReport { offered: [address(1), address(2)].into(), ..behind };
+        assert!(stays(22, &further, 800));
     }
 
     #[test]

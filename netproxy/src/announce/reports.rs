@@ -7,13 +7,12 @@ use std::{
     time::Duration,
 };
 
-use http::Method;
 use kontiki_base::{
     CancellationToken,
     backoff::Backoff,
     tasks::{TaskKind, Tasks},
 };
-use kontiki_client::{Client, ServerList};
+use kontiki_client::Client;
 use kontiki_heartbeat::WorkTracker;
 use tokio::{
     sync::watch,
@@ -21,8 +20,11 @@ use tokio::{
 };
 
 use super::{
-    AnnouncementReport, AnnouncementResponse, DrainingNode, PATH, REPORT_INTERVAL,
-    announcer::Announcer, departure::Departure, forwarding::Forwarding,
+    AnnouncementReport, DrainingNode, REPORT_INTERVAL,
+    announcer::Announcer,
+    departure::Departure,
+    forwarding::Forwarding,
+    transport::{ReportChannels, Transport},
 };
 
 /// The timeout of one report.
@@ -47,7 +49,8 @@ pub struct Servers {
     pub own: Option<Client>,
     /// The `host:port` of the others.
     pub others: watch::Receiver<Vec<String>>,
-    /// The TLS configuration for them.
+    pub channels: ReportChannels,
+    /// The TLS configuration for their API.
     pub tls: rustls::ClientConfig,
     /// How long the servers are asked to keep connections going to this node after it has stopped.
     pub drain_time: Duration,
@@ -67,7 +70,7 @@ pub(crate) async fn run(
     let forwarding = Arc::new(Forwarding::default());
     let mut write_rules = Box::pin(forwarding.run());
     let drain_time = servers.drain_time;
-    let start = |client: Client, closed: CancellationToken| {
+    let start = |mut transport: Transport, closed: CancellationToken| {
         let (announcer, offered) = (announcer.clone(), offered.clone());
         let forwarding = forwarding.clone();
         let work = work.clone();
@@ -77,12 +80,12 @@ pub(crate) async fn run(
             tokio::select! { biased;
                 () = departure.begun.cancelled() => announcer.keep_only(&BTreeSet::new()),
                 () = closed.cancelled() => {}
-                () = send(&client, &announcer, &forwarding, &work, offered.clone()) => {}
+                () = send(&mut transport, &announcer, &forwarding, &work, offered.clone()) => {}
             }
             if !offered.borrow().is_empty() {
                 // The node stops: others take over without waiting for it.
                 let last = last_report(&announcer, &offered.borrow(), drain_time);
-                let _ = timeout(LAST_TIMEOUT, send_report(&client, &last)).await;
+                let _ = timeout(LAST_TIMEOUT, transport.send(&last)).await;
                 if departure.begun.is_cancelled() {
                     tokio::time::sleep(TAKEOVER_TIME).await;
                 }
@@ -90,8 +93,9 @@ pub(crate) async fn run(
         });
     };
     if let Some(own) = servers.own {
-        start(own, shutdown.child_token());
+        start(Transport::InProcess(own), shutdown.child_token());
     }
+    let tls = Arc::new(servers.tls);
     let mut others = servers.others;
     let mut known: BTreeMap<String, CancellationToken> = BTreeMap::new();
     loop {
@@ -105,10 +109,11 @@ pub(crate) async fn run(
         });
         for server in current {
             known.entry(server.clone()).or_insert_with(|| {
-                // One client each: it must not fail over to another server.
-                let list = ServerList::new(vec![server]);
                 let closed = shutdown.child_token();
-                start(Client::remote_with(list, servers.tls.clone()), closed.clone());
+                let channels = servers.channels.clone();
+                let transport =
+                    Transport::Remote { server, channels, tls: tls.clone(), client: None };
+                start(transport, closed.clone());
                 closed
             });
         }
@@ -135,7 +140,7 @@ fn last_report(
 
 /// Sends reports to one server.
 async fn send(
-    client: &Client,
+    transport: &mut Transport,
     announcer: &Announcer,
     forwarding: &Forwarding,
     work: &WorkTracker,
@@ -145,20 +150,31 @@ async fn send(
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut backoff = Backoff::new(RETRY_FIRST, RETRY_MAX);
     let mut last = BTreeSet::new();
+    let mut held_changes = announcer.changes();
+    // A rest also holds after a failure, so that a server that returns is not stormed.
+    let mut rest = None::<Duration>;
     loop {
+        if let Some(time) = rest {
+            tokio::select! { biased;
+                Ok(()) = held_changes.changed() => rest = None,
+                Ok(()) = offered.changed() => rest = None,
+                () = tokio::time::sleep(time.mul_f64(rand::random_range(0.5..1.5))) => {}
+            }
+        }
         // The server is told once that nothing is offered any more.
         if last.is_empty() && offered.wait_for(|offered| !offered.is_empty()).await.is_err() {
             return;
         }
         ticks.tick().await;
-        last.clone_from(&offered.borrow());
+        held_changes.mark_unchanged();
+        last.clone_from(&offered.borrow_and_update());
         let report = AnnouncementReport {
             offered: last.clone(),
             held: announcer.addresses(),
             rules_age_ms: Some(work.status().rules_age_ms),
             ..AnnouncementReport::default()
         };
-        let answer = match timeout(TIMEOUT, send_report(client, &report)).await {
+        let answer = match timeout(TIMEOUT, transport.send(&report)).await {
             Ok(Ok(answer)) => answer,
             // The server is starting, has stopped, or runs an earlier release.
             Ok(Err(error)) => {
@@ -169,20 +185,12 @@ async fn send(
             Err(_) => continue,
         };
         backoff.reset();
+        rest = answer.rest_ms.map(|millis| Duration::from_millis(millis.into()));
         if let Some(term) = answer.term {
             forwarding.follow(answer.forward).await;
             announcer.follow(term, &answer.addresses);
         }
     }
-}
-
-async fn send_report(
-    client: &Client,
-    report: &AnnouncementReport,
-) -> Result<AnnouncementResponse, kontiki_client::Error> {
-    let body = serde_json::to_vec(report).unwrap_or_default();
-    let reply = client.call(Method::POST, PATH, Some(("application/json", body))).await?;
-    Ok(serde_json::from_slice(&reply.body).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -192,6 +200,7 @@ mod tests {
     use tokio::time::{Instant, sleep};
 
     use super::*;
+    use crate::announce::AnnouncementResponse;
 
     /// Lets a node report its offers to a leader that gives it all of them, and then hands them
     /// over. Returns how long the handover waited.
@@ -207,6 +216,7 @@ mod tests {
         });
         let departure = Departure::default();
         let servers = Servers {
+            channels: ReportChannels::default(),
             own: Some(Client::in_process(leader)),
             others: watch::channel(Vec::new()).1,
             tls: rustls::ClientConfig::builder()

@@ -28,7 +28,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("lib/cel",                  "lib/api lib/json"),
     ("lib/repository",           "lib link/transfer"),
     ("link",                     "lib link"),
-    ("link/announcements",       "lib netproxy ops/routes raft"),
+    ("link/announcements",       "lib link/tunnel netproxy ops/routes raft"),
     ("link/confirmation/server", "apiserver lib link raft"),
     ("link/feed/server",         "apiserver lib link netproxy ops/routes raft"),
     ("link/heartbeat/server",    "lib link raft"),

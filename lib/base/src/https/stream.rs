@@ -3,6 +3,7 @@
 use std::{
     future::Future,
     io::{self, IoSlice, Write},
+    os::fd::AsFd,
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -56,6 +57,13 @@ impl Stream {
     /// Encrypts as much as fits into the buffer of 64 KiB that the next write or flush sends.
     pub(super) fn buffer(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
         self.inner.get_mut().1.writer().write_vectored(parts)
+    }
+
+    /// Lets the current runtime wait for the socket, in place of the one that has accepted it.
+    pub fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        let socket = self.inner.get_mut().0.get_mut();
+        *socket = TcpStream::from_std(socket.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
     }
 
     /// Whether ALPN negotiated HTTP/2.

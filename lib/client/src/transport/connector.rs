@@ -23,6 +23,7 @@ use hyper_util::{
     rt::{TokioExecutor, TokioIo, TokioTimer},
 };
 use rustls::pki_types::ServerName;
+use socket2::TcpKeepalive;
 use tokio::{net::TcpStream, time::Instant};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
@@ -37,6 +38,9 @@ use super::{
 const PROXY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for a TCP acknowledgement, as a multiple of the time that connecting took.
 const ROUND_TRIPS: u32 = 4;
+/// No further ping is sent while one is unanswered. These probes notice if the machine is lost then.
+const KERNEL_PROBES: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(6)).with_interval(Duration::from_secs(1));
 /// The lowest level that tells a slow server from a dead machine.
 const STEERED_LEVEL_MIN: usize = 1;
 /// The last resort for a connection that hangs although its packets are acknowledged, as behind a
@@ -149,6 +153,7 @@ impl Connector {
             // slow link.
             let silence = (start.elapsed() * ROUND_TRIPS).clamp(LEVELS[0].machine, limits.machine);
             socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(silence))?;
+            socket2::SockRef::from(&stream).set_tcp_keepalive(&KERNEL_PROBES)?;
         }
         let name = self.route.server_name.clone().unwrap_or_else(|| host.to_owned());
         let handshake = self.tls.connect(ServerName::try_from(name)?, stream);

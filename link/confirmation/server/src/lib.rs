@@ -11,18 +11,35 @@ use std::{
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::{Object, taints};
 use kontiki_apiserver::{ApiServer, cache::Caches};
+use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::ClusterSize;
-use kontiki_confirmation::{CHANNEL, Cluster, Server};
+use kontiki_confirmation::{CHANNEL, Cluster, REPORT_CHANNEL, Server};
 use kontiki_raft::Revision;
+use kontiki_tunnel::server::beside_requests;
 use parking_lot::Mutex;
 
 /// How long the list of live nodes is cached, so that many requests share one list.
 const LIST_AGE_MAX: Duration = Duration::from_millis(250);
 
-/// Opens the channel on the tunnel of every agent.
-pub fn serve(api: &ApiServer) {
+/// Opens the channels on the tunnel of every agent.
+pub fn serve(api: &ApiServer, tasks: &Tasks) {
     let server = Server::new(Cached { caches: api.caches(), nodes: Mutex::default() });
-    api.agents().serve(CHANNEL, move |channel| server.clone().serve(channel));
+    let taking = server.clone();
+    api.agents().serve(REPORT_CHANNEL, move |channel| taking.clone().take_reports(channel));
+    let tasks = beside_requests(tasks);
+    api.agents().serve(CHANNEL, move |channel| {
+        // A request may list all Nodes, which must not hold up the thread of the tunnels.
+        let end = tasks.shutdown().child_token();
+        let serving = end.clone().run_until_cancelled_owned(server.clone().serve(channel));
+        let task = tasks.spawn_infallible(TaskKind::logged("confirmations"), async move {
+            serving.await;
+        });
+        let ends_with_tunnel = end.drop_guard();
+        async move {
+            let _ = task.await;
+            drop(ends_with_tunnel);
+        }
+    });
 }
 
 struct Cached {

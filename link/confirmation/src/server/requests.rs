@@ -1,14 +1,15 @@
 //! A server's pending confirmation requests, and the nodes that have not answered them yet.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
 };
 
 use kontiki_client::ClusterSize;
 use tokio::{sync::mpsc, time::Instant};
 
-use crate::wire::{Ask, Encoded, LIFETIME, PER_NODE_MAX, QUESTIONS_MAX, lifetime};
+use super::reports::Reports;
+use crate::wire::{Ask, Encoded, LIFETIME, PER_NODE_MAX, QUESTIONS_MAX, Report, lifetime};
 
 /// The weight at which a message is full. Each check weighs 2 plus its number of endpoints. An
 /// endpoint takes less than 64 bytes, so a message stays within the channel's size limit even if
@@ -20,6 +21,7 @@ pub(super) struct PendingRequests {
     /// The pending requests by server-assigned id, so the oldest is first.
     open: BTreeMap<u64, PendingRequest>,
     next_id: u64,
+    reports: Reports,
     /// How often each node has asked in the current period.
     asked: HashMap<String, usize>,
     period_ends: Option<Instant>,
@@ -30,12 +32,15 @@ struct PendingRequest {
     encoded: Encoded,
     reply: mpsc::Sender<u64>,
     expires: Instant,
+    /// The nodes that had no report, and get a check.
     nodes: Arc<[String]>,
     /// The id of the first request that used this list of `nodes`.
     list: u64,
     /// Whether each node has answered, in the order of `nodes`.
     has_answered: Vec<bool>,
     missing: usize,
+    /// The nodes whose reports have been forgotten since. They got no check.
+    withdrawn: BTreeSet<Arc<str>>,
 }
 
 /// A node's cached index in the node lists of requests. The list rarely changes, and is searched
@@ -73,24 +78,68 @@ impl PendingRequests {
         *asked <= PER_NODE_MAX && self.open.len() < QUESTIONS_MAX
     }
 
-    /// Adds a pending request. The id of `ask` is sent to `reply` once all `nodes` have confirmed.
+    /// Adds a pending request. The id of `ask` is sent to `reply` once all `live` nodes have
+    /// confirmed. Returns whether any of them needs a check.
     pub(super) fn add(
         &mut self,
         ask: Ask,
-        nodes: Arc<[String]>,
+        live: Arc<[String]>,
         reply: mpsc::Sender<u64>,
         now: Instant,
-    ) {
+    ) -> bool {
+        let expires = now + lifetime(ClusterSize::batch_interval_for(live.len()));
+        let nodes = self.reports.unreported_among(live);
         let has_answered = vec![false; nodes.len()];
         let missing = nodes.len();
         let encoded = serde_json::value::to_raw_value(&ask.removal).expect("it is JSON").into();
-        let expires = now + lifetime(ClusterSize::batch_interval_for(nodes.len()));
         let same = self.open.values().next_back().filter(|last| Arc::ptr_eq(&last.nodes, &nodes));
         let list = same.map_or(self.next_id, |last| last.list);
-        let request =
-            PendingRequest { ask, encoded, reply, expires, nodes, list, has_answered, missing };
+        let request = PendingRequest {
+            ask,
+            encoded,
+            reply,
+            expires,
+            nodes,
+            list,
+            has_answered,
+            missing,
+            withdrawn: BTreeSet::new(),
+        };
         self.open.insert(self.next_id, request);
         self.next_id += 1;
+        self.finish_confirmed();
+        missing > 0
+    }
+
+    pub(super) fn record_report(&mut self, node: &str, channel: u64, report: Report) {
+        let revision = self.reports.revision();
+        let may_free_endpoints = self.reports.get(node).is_none_or(|last| !last.in_use.is_empty());
+        self.reports.record(node, channel, report);
+        if may_free_endpoints || self.reports.revision() > revision {
+            self.finish_confirmed();
+        }
+    }
+
+    /// Forgets the report of a channel. Open requests wait for the node's next report.
+    pub(super) fn withdraw_report(&mut self, node: &str, channel: u64) {
+        if self.reports.withdraw(node, channel) {
+            let node = Arc::<str>::from(node);
+            for request in self.open.values_mut() {
+                request.withdrawn.insert(node.clone());
+            }
+        }
+    }
+
+    fn finish_confirmed(&mut self) {
+        self.open.retain(|_, request| {
+            let is_confirmed = request.missing == 0
+                && request.withdrawn.iter().all(|node| self.reports.get(node).is_some())
+                && self.reports.confirm(&request.ask.removal);
+            if is_confirmed {
+                let _ = request.reply.try_send(request.ask.id);
+            }
+            !is_confirmed
+        });
     }
 
     pub(super) fn next_id(&self) -> u64 {
@@ -125,15 +174,16 @@ impl PendingRequests {
 
     /// Records the answers of a node.
     pub(super) fn confirm(&mut self, node: &mut NodeIndex<'_>, ids: &[u64]) {
+        let mut has_last_answer = false;
         for id in ids {
             let Some(request) = self.open.get_mut(id) else { continue };
             let Some(place) = node.awaited_by(request) else { continue };
             request.has_answered[place] = true;
             request.missing -= 1;
-            if request.missing == 0 {
-                let _ = request.reply.try_send(request.ask.id);
-                self.open.remove(id);
-            }
+            has_last_answer |= request.missing == 0;
+        }
+        if has_last_answer {
+            self.finish_confirmed();
         }
     }
 

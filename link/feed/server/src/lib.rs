@@ -9,6 +9,7 @@
 //! has to be stored.
 
 mod delay;
+mod demands;
 mod hub;
 mod lines;
 mod log;

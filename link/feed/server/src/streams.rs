@@ -1,7 +1,7 @@
 //! Handles the feed's HTTP route, and streams frames to each subscribed node.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     sync::{Arc, LazyLock, Weak},
     time::Duration,
 };
@@ -10,10 +10,13 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{Request, StatusCode};
 use kontiki_api::{Status, user::UserInfo};
-use kontiki_apiserver::{Body, cache::watch_cache::WatchCache, response};
-use kontiki_base::CancellationToken;
+use kontiki_apiserver::{
+    Body,
+    cache::{Caches, watch_cache::WatchCache},
+    response,
+};
 use kontiki_client::{ClusterSize, Pacer};
-use kontiki_feed::wire::{SETS_MAX, Subscription, line};
+use kontiki_feed::wire::{SETS_MAX, SetId, Subscription, line};
 use kontiki_routes::{Handler, HandlerResult, Route, calling_node, decode, server_state};
 use parking_lot::Mutex;
 use prometheus::{IntCounter, register_int_counter};
@@ -22,8 +25,14 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{delay, hub::Frame, source::Shared};
+use crate::{
+    delay,
+    demands::{Demand, Demands, StreamHandle},
+    hub::Frame,
+    source::Shared,
+};
 
+const CONTENT_TYPE: &str = "application/jsonl";
 /// The minimum lifetime of a stream. Like a watch, a stream lasts a random time of up to twice
 /// this. The node then has to reconnect, so its credentials are checked again.
 const LIFETIME_MIN: Duration = Duration::from_mins(30);
@@ -43,9 +52,8 @@ static FULL_STATES: LazyLock<IntCounter> = LazyLock::new(|| {
 
 pub(crate) struct Streams {
     shared: Arc<Shared>,
-    /// The token that cancels each node's stream. A node has only one stream, so it cannot multiply
-    /// the server's work.
-    open: Mutex<HashMap<String, Weak<CancellationToken>>>,
+    /// Each node's stream. A node has only one, so it cannot multiply the server's work.
+    open: Mutex<HashMap<String, Weak<StreamHandle>>>,
 }
 
 impl Streams {
@@ -54,16 +62,23 @@ impl Streams {
         Streams { shared, open: Mutex::default() }
     }
 
-    fn replace(&self, node: &str, end: &Arc<CancellationToken>) {
+    fn replace(&self, node: &str, handle: &Arc<StreamHandle>) {
         let mut open = self.open.lock();
         if open.len() == open.capacity() {
-            open.retain(|_, end| end.strong_count() > 0);
+            open.retain(|_, handle| handle.strong_count() > 0);
         }
-        if let Some(former) =
-            open.insert(node.to_owned(), Arc::downgrade(end)).and_then(|former| former.upgrade())
-        {
-            former.cancel();
+        let former = open.insert(node.to_owned(), Arc::downgrade(handle));
+        if let Some(former) = former.and_then(|former| former.upgrade()) {
+            former.end.cancel();
         }
+    }
+
+    fn extend(&self, node: &str, id: u64, sets: BTreeSet<SetId>) -> HandlerResult {
+        let handle = self.open.lock().get(node).and_then(Weak::upgrade);
+        if !handle.is_some_and(|handle| handle.id == id && handle.extend(sets)) {
+            return Err(Status::expired(format!("this server has no stream {id}; open a new one")));
+        }
+        Ok(response::typed(StatusCode::NO_CONTENT, CONTENT_TYPE, Body::empty()))
     }
 }
 
@@ -77,9 +92,16 @@ impl Handler for Streams {
                 "a node may follow {SETS_MAX} sets, not {sets}"
             )));
         }
+        let name = calling_node(user)?;
+        if let Some(id) = subscription.extends {
+            return self.extend(name, id, subscription.missing);
+        }
         // The stream ends when the caches become stale. Otherwise a server without a quorum would
         // keep the node on an outdated state.
-        let end = Arc::new(state.caches.stale().child_token());
+        let end = state.caches.stale().child_token();
+        let handle = StreamHandle::new(end.clone());
+        // The first frame covers the pods that the node has got before this.
+        let demands = Demands::watch(name, &state.caches, handle.clone());
         // The node may come from a server that is ahead of this server. If the node is still ahead
         // after this wait, a restored backup has undone its history.
         let current = async {
@@ -95,12 +117,15 @@ impl Handler for Streams {
         outcome.unwrap_or_else(|| {
             Err(Status::not_ready("this server is stopping or has no quorum".to_owned(), 1))
         })?;
-        self.replace(calling_node(user)?, &end);
+        self.replace(name, &handle);
         let node = Node {
             shared: self.shared.clone(),
             changed: self.shared.changed.subscribe(),
             nodes: state.caches.builtin("", "nodes").cache.clone(),
+            caches: state.caches.clone(),
             subscription,
+            demands,
+            unsent_id: Some(handle.id),
             pacer: Pacer::default(),
             has_more: true,
             sent_behind: false,
@@ -112,7 +137,7 @@ impl Handler for Streams {
             let chunks = end.run_until_cancelled(node.next()).await??;
             Some((stream::iter(chunks).map(Ok), (node, end)))
         });
-        Ok(response::typed(StatusCode::OK, "application/jsonl", Body::stream(frames.flatten())))
+        Ok(response::typed(StatusCode::OK, CONTENT_TYPE, Body::stream(frames.flatten())))
     }
 }
 
@@ -120,7 +145,10 @@ struct Node {
     shared: Arc<Shared>,
     changed: watch::Receiver<()>,
     nodes: Arc<WatchCache>,
+    caches: Arc<Caches>,
     subscription: Subscription,
+    demands: Demands,
+    unsent_id: Option<u64>,
     pacer: Pacer,
     has_more: bool,
     sent_behind: bool,
@@ -131,14 +159,33 @@ struct Node {
 }
 
 impl Node {
+    /// Waits until a frame may be due. Returns `None` if the stream has to end.
+    async fn wait(&mut self) -> Option<()> {
+        let turn = async {
+            let _ = self.changed.changed().await;
+            self.pacer.wait(ClusterSize::batch_interval_for(self.nodes.len())).await;
+        };
+        let demand = tokio::select! { biased;
+            demand = self.demands.next() => demand,
+            // Batching must not use up the lateness that the node allows.
+            _ = timeout_at(self.progress_at, turn) => return Some(()),
+        };
+        match demand {
+            Demand::Sets(sets) => self.subscription.missing.extend(sets),
+            Demand::Revision(revision) => {
+                self.caches.wait_for(revision).await.ok()?;
+                self.shared.passed(revision.0).await;
+            }
+        }
+        self.progress_at = Instant::now();
+        (self.subscription.known.len() + self.subscription.missing.len() <= SETS_MAX).then_some(())
+    }
+
     /// Returns the parts of the next frame, or `None` at the end of the stream.
     async fn next(&mut self) -> Option<Vec<Bytes>> {
         while Instant::now() < self.ends_at {
             if !self.has_more {
-                let _ = timeout_at(self.progress_at, self.changed.changed()).await;
-                let turn = self.pacer.wait(ClusterSize::batch_interval_for(self.nodes.len()));
-                // Batching must not use up the lateness that the node allows.
-                let _ = timeout_at(self.progress_at, turn).await;
+                self.wait().await?;
             }
             self.changed.mark_unchanged();
             let Frame { mut header, shared, records, has_more } =
@@ -151,6 +198,7 @@ impl Node {
                 continue;
             }
             self.sent_behind = header.is_behind;
+            header.stream = self.unsent_id.take();
             let interval = progress_interval(self.nodes.len());
             let silence_max = u16::try_from(silence_max(interval).as_secs()).ok();
             if self.sent_silence_max != silence_max {

@@ -16,7 +16,7 @@ use std::{collections::BTreeSet, future::ready, sync::Arc};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_heartbeat::{ImpairedNodes, MissingNodes, wire::CHANNEL};
 use kontiki_raft::Store;
-use kontiki_tunnel::server::Agents;
+use kontiki_tunnel::server::{Agents, beside_tunnels};
 use tokio::sync::watch;
 
 pub use self::fencing::examiner;
@@ -40,7 +40,9 @@ impl Liveness {
         let reporting = observation.clone();
         agents.serve(CHANNEL, move |channel| serving.clone().serve(channel));
         store.answer(verdicts::TOPIC, move |_, question| ready(reporting.report(&question)));
-        spawn(tasks, "probes of machines", observation.clone().probe());
+        // The probes also notice when heartbeats are read late, so they need the same thread.
+        spawn(&beside_tunnels(tasks), "probes of machines", observation.clone().probe());
+        spawn(tasks, "progress of requests", observation.progress.clone().mark_periodically());
         let verdicts = watch::Sender::new(MissingNodes::default());
         let impaired = watch::Sender::new(ImpairedNodes::default());
         verdicts::start(store, observation.clone(), verdicts.clone(), impaired.clone(), tasks);

@@ -3,7 +3,10 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
@@ -11,6 +14,7 @@ use bytes::Bytes;
 use kontiki_heartbeat::{
     detector::{HeartbeatContent, Observer, TICK},
     probe::Prober,
+    progress::Progress,
     wire::{HEARTBEAT_BYTES_MAX, Heartbeat, HeartbeatResponse},
 };
 use kontiki_raft::{Member, Store};
@@ -24,19 +28,31 @@ use crate::{fencing::Fencing, metrics};
 const RATE_FACTOR_MAX: u32 = 10;
 /// Changes of Nodes are batched for this long, because each batch reads all names.
 const LIST_PAUSE: Duration = Duration::from_secs(1);
+/// How long the main runtime may hang before nodes are told.
+const STALL_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) struct Observation {
     store: Store,
     fencing: Arc<Fencing>,
     observer: Mutex<Observer>,
     pub(crate) judges_nodes: OnceLock<bool>,
+    /// Whether the process can open no more files.
+    lacks_files: AtomicBool,
+    pub(crate) progress: Progress,
 }
 
 impl Observation {
     pub(crate) fn new(store: Store) -> Observation {
         let fencing = Fencing::start(&store);
         let observer = Mutex::new(Observer::new(Instant::now()));
-        Observation { store, fencing, observer, judges_nodes: OnceLock::new() }
+        Observation {
+            store,
+            fencing,
+            observer,
+            judges_nodes: OnceLock::new(),
+            lacks_files: AtomicBool::new(false),
+            progress: Progress::default(),
+        }
     }
 
     /// Answers a node until its channel ends or it sends something invalid.
@@ -87,6 +103,7 @@ impl Observation {
             promise: self.fencing.promise(node),
             judges_nodes: self.judges_nodes.get().copied(),
             has_stale_rules,
+            is_stalled: self.progress.has_stalled_for(STALL_MAX) || self.lacks_files.load(Relaxed),
         }
     }
 
@@ -113,6 +130,7 @@ impl Observation {
         let mut canary_prober = Prober::open_for_canaries();
         loop {
             sleep(TICK).await;
+            self.lacks_files.store(std::io::pipe().is_err(), Relaxed);
             let now = Instant::now();
             let targets = self.observer.lock().tick(now);
             let canary_targets = self.observer.lock().canary_targets(&targets);

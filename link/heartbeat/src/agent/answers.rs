@@ -64,14 +64,19 @@ impl LatestResponses {
     pub(super) fn vouch_for_node(&self, now: Instant) -> bool {
         let is_any_prompt =
             self.0.values().any(|(arrived, _)| now - *arrived < self.interval() * 2);
-        self.have_majority(if is_any_prompt { self.interval() * 4 } else { LEASE_PATIENCE }, now)
+        let limit = if is_any_prompt { self.interval() * 4 } else { LEASE_PATIENCE };
+        self.have_majority(|(arrived, _)| now - *arrived < limit)
     }
 
-    /// Returns whether a majority of voters has responded within `limit`, according to the voter
-    /// list of every responding server.
-    pub(super) fn have_majority(&self, limit: Duration, now: Instant) -> bool {
-        let is_fresh =
-            |member: u64| self.0.get(&member).is_some_and(|(arrived, _)| now - *arrived < limit);
+    /// Returns whether a majority of voters has said after `since` that it serves requests.
+    pub(super) fn majority_serves(&self, since: Instant) -> bool {
+        self.have_majority(|(arrived, answer)| *arrived >= since && !answer.is_stalled)
+    }
+
+    /// Returns whether the responses that count are from a majority of voters, according to the
+    /// voter list of each of them.
+    fn have_majority(&self, counts: impl Fn(&(Instant, HeartbeatResponse)) -> bool) -> bool {
+        let is_fresh = |member: u64| self.0.get(&member).is_some_and(&counts);
         // A server that is joining knows no voters yet.
         let mut views = self
             .all()

@@ -49,6 +49,14 @@ impl Silences {
         }
     }
 
+    /// Records an answer of a server that serves no requests. It is left only beside a majority that
+    /// does, because load that stalls most servers must not drive all nodes to the last one.
+    pub(super) fn record_stall(&mut self, server: &str) {
+        if let Some(silence) = self.0.get_mut(server) {
+            silence.beside_any = 0;
+        }
+    }
+
     /// Ends a beat. `has_majority` says whether a majority of the voters has answered during it.
     pub(super) fn end_beat(
         &mut self,

@@ -11,7 +11,10 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::{Instant, timeout},
+};
 
 use crate::{
     Channel, ConnectError, STREAM_WINDOW_BYTES, TUNNEL_WINDOW_BYTES,
@@ -52,11 +55,14 @@ pub struct Tunnel {
 }
 
 /// The future that drives a tunnel until it is lost.
-pub(super) type Driver = Connection<Upgraded, Empty<Bytes>, TokioExecutor>;
+pub(super) type Driver<S> = Connection<TokioIo<S>, Empty<Bytes>, TokioExecutor>;
 
 impl Tunnel {
     /// Starts HTTP/2 on an upgraded connection.
-    pub(super) async fn start(agent: Upgraded) -> hyper::Result<(Tunnel, Driver)> {
+    pub(super) async fn start<S>(agent: S) -> hyper::Result<(Tunnel, Driver<S>)>
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
         let (sender, driver) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -65,7 +71,7 @@ impl Tunnel {
             .keep_alive_interval(PING_INTERVAL)
             .keep_alive_timeout(PING_MAX)
             .keep_alive_while_idle(true)
-            .handshake(agent)
+            .handshake(TokioIo::new(agent))
             .await?;
         Ok((Tunnel { sender, silent_since: Mutex::default() }, driver))
     }

@@ -123,3 +123,37 @@ async fn a_flood_is_slowed_down_and_a_large_heartbeat_closes_the_channel() {
     agent.stop().await;
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn heartbeats_are_answered_while_the_runtime_of_requests_is_blocked() {
+    let cluster = Cluster::start(1).await;
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let (answered, answers) = std::sync::mpsc::channel::<HeartbeatResponse>();
+    let mut handlers = Channels::default();
+    handlers.register(CHANNEL, move |mut channel| {
+        let answered = answered.clone();
+        let heartbeat =
+            Heartbeat { address: LOCAL, is_server: false, echoes: Vec::new(), work: None };
+        async move {
+            while channel.sender.send(&heartbeat).await.is_ok()
+                && let Ok(answer) = channel.receiver.receive().await
+                && answered.send(answer).is_ok()
+            {}
+        }
+    });
+    let on_agents_runtime = runtime.enter();
+    let agent = cluster.connect(handlers, watch::channel(cluster.addresses()).1);
+    drop(on_agents_runtime);
+    let is_answered = async || answers.try_recv().is_ok();
+    kontiki_testkit::eventually("the tunnel is open", WAIT_MAX, is_answered).await.unwrap();
+
+    // This loop blocks the only thread of the server's runtime.
+    let blocked = Instant::now();
+    while !answers.recv_timeout(WAIT_MAX).unwrap().is_stalled {
+        assert!(blocked.elapsed() < WAIT_MAX, "no answer says that requests hang");
+    }
+    agent.stop().await;
+    runtime.shutdown_background();
+    cluster.stop().await;
+}
