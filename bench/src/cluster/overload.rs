@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, ensure};
 use kontiki_lab::{Signal, cluster::Cluster};
 use kontiki_testkit::eventually;
 use tokio::time::sleep;
@@ -18,29 +18,29 @@ use crate::report::Report;
 /// A rate is tried for two such times. The first one fills the queues.
 const HALF_STEP: Duration = Duration::from_secs(20);
 const STEP_FACTOR: f64 = 1.4;
-/// A rate is sustained if this share of it is completed.
-const SUSTAINED: f64 = 0.9;
+/// The search ends when no step has completed this share of the current rate.
+const SATURATED: f64 = 0.6;
 /// The time after the overload from which latencies have to be normal.
 const RECOVERY: Duration = Duration::from_secs(30);
 const RUNNING: Duration = Duration::from_millis(700);
 
 /// Returns the highest sustained rate, starting at `first`.
 pub(super) async fn find_rate(changes: &Changes, first: f64, report: &mut Report) -> Result<f64> {
-    let mut highest = None::<f64>;
+    let mut sustained = 0.0_f64;
     let mut rate = first;
-    let sustained = loop {
+    // A cluster with a backlog batches more, so it may complete more after the first rate that it
+    // has missed. The search goes on until far more is offered than was ever completed.
+    loop {
         let period = offer(changes, rate, HALF_STEP, HALF_STEP).await;
         let completed = period.completed() as f64 / HALF_STEP.as_secs_f64();
         say(&format!("{completed:.1} of {rate:.1} changes a second are completed"));
-        if completed < SUSTAINED * rate {
-            // The limit lies between two steps, and the saturated cluster shows where.
-            break highest.map(|highest| highest.max(completed));
+        sustained = sustained.max(completed.min(rate));
+        if sustained < SATURATED * rate {
+            break;
         }
-        highest = Some(completed.min(rate));
         rate *= STEP_FACTOR;
-    };
-    let sustained = sustained
-        .with_context(|| format!("{first} changes a second are too many; lower --rate"))?;
+    }
+    ensure!(rate > first, "{first} changes a second are too many; lower --rate");
     report.add("sustained", sustained, "/s");
     eventually("all changes are done", STEP_MAX, async || changes.unfinished() == 0).await?;
     offer(changes, sustained / 2.0, HALF_STEP / 2, HALF_STEP).await.report("_before", report);
