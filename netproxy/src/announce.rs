@@ -25,6 +25,7 @@ pub(crate) mod link;
 pub(crate) mod offers;
 pub mod packet;
 pub mod reports;
+mod resting;
 pub mod state;
 pub mod transport;
 

@@ -2,7 +2,6 @@
 //! `/kontiki/v1/announcements`.
 
 use std::{
-    ops::Range,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -21,21 +20,20 @@ use kontiki_tunnel::{
     server::{Agents, beside_requests},
 };
 use parking_lot::Mutex;
-use tokio::{sync::watch, time::sleep};
+use tokio::time::sleep;
 
 /// The maximum number of addresses in a report.
 const ADDRESSES_MAX: usize = 10_000;
 /// The pause after each answer, which keeps a faulty node from filling the thread of the tunnels.
 const PAUSE: Duration = Duration::from_millis(20);
-/// After a longer delay this server hangs, and so does the agent in its process.
-const EXCUSED_DELAYS: Range<Duration> = Duration::from_millis(50)..Duration::from_secs(3);
+/// The delay from which this server counts as late with its requests.
+const LATE: Duration = Duration::from_millis(50);
 
 /// Receives the nodes' announcement reports, and assigns addresses while this server leads.
 #[derive(Clone)]
 pub struct Announcements {
     store: Store,
     nodes: Arc<Mutex<Nodes>>,
-    tunnel_count: watch::Receiver<usize>,
     /// Since when a task has been waiting for the runtime of requests.
     waiting_since: Arc<Mutex<Option<Instant>>>,
     requests: Tasks,
@@ -47,7 +45,6 @@ impl Announcements {
         let this = Announcements {
             store: store.clone(),
             nodes: Arc::default(),
-            tunnel_count: agents.count(),
             waiting_since: Arc::default(),
             requests: beside_requests(tasks),
         };
@@ -76,9 +73,7 @@ impl Announcements {
         let now = Instant::now();
         let mut waiting_since = self.waiting_since.lock();
         match *waiting_since {
-            Some(since) if EXCUSED_DELAYS.contains(&(now - since)) => {
-                self.nodes.lock().excuse_requests(now)
-            }
+            Some(since) if now - since >= LATE => self.nodes.lock().excuse_requests(since, now),
             Some(_) => {}
             None => {
                 *waiting_since = Some(now);
@@ -94,10 +89,9 @@ impl Announcements {
             report.rules_age_ms = None;
         }
         let term = self.store.leadership().borrow().fence.map(|fence| fence.term);
-        let cluster_size = *self.tunnel_count.borrow();
         let mut nodes = self.nodes.lock();
         let now = Instant::now();
-        let rest = nodes.let_rest(name, &report, cluster_size, now);
+        let rest = nodes.let_rest(name, &report, now);
         rest.unwrap_or_else(|| nodes.handle_report(name, report, term, now))
     }
 }

@@ -11,7 +11,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{AnnouncementReport, AnnouncementResponse, former_holders::FormerHolders};
+use super::{
+    AnnouncementReport, AnnouncementResponse, former_holders::FormerHolders, resting::RestingNodes,
+};
 
 /// A node whose last report is older than this has lost its addresses.
 pub const OVERDUE: Duration = Duration::from_millis(500);
@@ -29,10 +31,9 @@ const FORGOTTEN: Duration = Duration::from_secs(60);
 /// How many nodes stand by for each address, including its holder. Addresses are spread over them.
 const CANDIDATES: usize = 8;
 
-/// The resting nodes together send a report in this time, which is how soon a vacancy is filled.
-const REST_PER_NODE_MS: usize = 20;
-const REST_MIN_MS: usize = 1_000;
-const REST_MAX_MS: usize = 30_000;
+/// How long after its last report a node may be excused. A server that is later than this hangs, and
+/// so does the agent in its process.
+const EXCUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The nodes that announce addresses, as one server sees them.
 #[derive(Debug, Default)]
@@ -40,6 +41,7 @@ pub struct Nodes {
     nodes: BTreeMap<String, Node>,
     holders: BTreeMap<IpAddr, String>,
     former_holders: FormerHolders,
+    resting: RestingNodes,
     /// The term of the choices.
     term: Option<u64>,
     /// When the current uninterrupted series of reports began.
@@ -49,6 +51,8 @@ pub struct Nodes {
 
 #[derive(Debug)]
 struct Node {
+    reported: Instant,
+    /// When the node last reported, or was excused.
     heard: Instant,
     report: AnnouncementReport,
     /// Since when the node's rules have been current without interruption.
@@ -60,7 +64,7 @@ impl Node {
         let recent = previous.filter(|node| now - node.heard < CURRENT);
         let since = recent.and_then(|node| node.current_since).unwrap_or(now);
         let current_since = is_current(&report).then_some(since);
-        Node { heard: now, report, current_since }
+        Node { reported: now, heard: now, report, current_since }
     }
 }
 
@@ -83,10 +87,10 @@ fn fitness(report: &AnnouncementReport) -> (bool, bool) {
 
 impl Nodes {
     /// Keeps nodes that report by requests from becoming overdue while this server is late with
-    /// its requests.
-    pub fn excuse_requests(&mut self, now: Instant) {
-        for node in self.nodes.values_mut() {
-            if node.report.is_request && now - node.heard <= OVERDUE {
+    /// its requests, which it has been since `late_since`.
+    pub fn excuse_requests(&mut self, late_since: Instant, now: Instant) {
+        for node in self.nodes.values_mut().filter(|node| node.report.is_request) {
+            if late_since - node.heard <= OVERDUE && now - node.reported < EXCUSE_MAX {
                 node.heard = now;
             }
         }
@@ -98,7 +102,6 @@ impl Nodes {
         &mut self,
         name: &str,
         report: &AnnouncementReport,
-        cluster_size: usize,
         now: Instant,
     ) -> Option<AnnouncementResponse> {
         let is_holder = !report.held.is_empty() || self.holders.values().any(|one| one == name);
@@ -117,8 +120,8 @@ impl Nodes {
             return None;
         }
         self.nodes.remove(name);
-        let rest_ms = cluster_size.saturating_mul(REST_PER_NODE_MS).clamp(REST_MIN_MS, REST_MAX_MS);
-        Some(AnnouncementResponse { rest_ms: rest_ms.try_into().ok(), ..Default::default() })
+        let rest_ms = self.resting.add(name, &report.offered, now).as_millis().try_into().ok();
+        Some(AnnouncementResponse { rest_ms, ..Default::default() })
     }
 
     /// Records a node's report, and returns the response. `term` is this server's term if it is the
@@ -145,6 +148,7 @@ impl Nodes {
             }
         }
         self.former_holders.expire(now);
+        self.resting.remove(name);
         let node = Node::new(report, self.nodes.get(name), now);
         self.nodes.insert(name.to_owned(), node);
         if self.term != term {
@@ -193,6 +197,10 @@ impl Nodes {
         });
         let offered: BTreeSet<IpAddr> =
             alive.values().flat_map(|report| report.offered.iter().copied()).collect();
+        let mut loads = BTreeMap::<&String, usize>::new();
+        for (name, _) in self.holders.values().filter_map(|holder| alive.get_key_value(holder)) {
+            *loads.entry(name).or_default() += 1;
+        }
         for address in offered {
             if self.holders.contains_key(&address) {
                 continue;
@@ -202,10 +210,11 @@ impl Nodes {
             // Choose a new holder only once all nodes have had time to report, because one of them
             // may already hold the address.
             let chosen = present.or_else(|| {
-                let load = |name: &String| self.holders.values().filter(|one| *one == name).count();
+                let load = |name: &String| loads.get(name).copied();
                 able().filter(|_| is_settled).min_by_key(|(name, _)| load(name))
             });
             if let Some((name, _)) = chosen {
+                *loads.entry(name).or_default() += 1;
                 self.holders.insert(address, (*name).clone());
             }
         }
@@ -239,21 +248,40 @@ mod tests {
         lines.iter().map(answer).collect()
     }
 
+    fn offering(lasts: &[u8]) -> AnnouncementReport {
+        let offered = lasts.iter().map(|last| IpAddr::from([10, 0, 0, *last])).collect();
+        AnnouncementReport { offered, ..Default::default() }
+    }
+
+    #[test]
+    fn a_busy_server_excuses_a_holder_that_reports_by_requests_for_two_seconds() {
+        let mut nodes = Nodes::default();
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let holding =
+            AnnouncementReport { held: offering(&[1]).offered, is_request: true, ..offering(&[1]) };
+        nodes.handle_report("holder", holding, Some(1), start);
+        nodes.handle_report("other", offering(&[1]), Some(1), at(350));
+        let moved = (550..9000).step_by(200).find(|millis| {
+            nodes.excuse_requests(at(millis - 200), at(*millis));
+            !nodes.handle_report("other", offering(&[1]), Some(1), at(*millis)).addresses.is_empty()
+        });
+        assert_eq!(moved, Some(2550));
+    }
+
     #[test]
     fn few_nodes_stand_by_and_a_vacancy_goes_to_the_next_that_reports() {
         let mut nodes = Nodes::default();
         let start = Instant::now();
-        let address = |last: u8| IpAddr::from([10, 0, 0, last]);
-        let usual = AnnouncementReport { offered: [address(1)].into(), ..Default::default() };
+        let usual = offering(&[1]);
         let mut stays = |number: u32, report: &AnnouncementReport, millis| {
             let name = number.to_string();
             let now = start + Duration::from_millis(millis);
-            let rest = nodes.let_rest(&name, report, 1000, now);
-            match &rest {
-                Some(response) => assert_eq!(response.rest_ms, Some(20_000)),
-                None => drop(nodes.handle_report(&name, report.clone(), None, now)),
+            let stays = nodes.let_rest(&name, report, now).is_none();
+            if stays {
+                nodes.handle_report(&name, report.clone(), None, now);
             }
-            rest.is_none()
+            stays
         };
         assert!((0..1000).filter(|number| stays(*number, &usual, 0)).eq(0..8));
         assert!((2..1000).filter(|number| stays(*number, &usual, 400)).eq(2..8));
@@ -267,7 +295,7 @@ mod tests {
         assert!(stays(40, &current, 800), "the others do not say that they are current");
         let holding = AnnouncementReport { held: usual.offered, ..behind.clone() };
         assert!(stays(21, &holding, 800));
-        let further = AnnouncementReport { offered: [address(1), address(2)].into(), ..behind };
+        let further = AnnouncementReport { offered: offering(&[1, 2]).offered, ..behind };
         assert!(stays(22, &further, 800));
     }
 

@@ -11,8 +11,10 @@ use crate::{detector, wire::HeartbeatResponse};
 /// How long a silent server's last response stays in effect while other servers respond.
 const MEMORY: Duration = Duration::from_secs(15);
 /// How long heartbeats replace the Lease while no server answers. Earlier renewals would add writes
-/// just when the servers are behind, and the leader waits for 50 s.
-const LEASE_PATIENCE: Duration = Duration::from_secs(20);
+/// just when the servers are behind, and later ones could miss a grace period of 20 s.
+const LEASE_PATIENCE: Duration = Duration::from_secs(8);
+/// The same in the largest clusters, whose heartbeats are 4 s apart.
+const LEASE_PATIENCE_MAX: Duration = Duration::from_secs(12);
 /// The maximum number of machines to probe. Servers agree on the targets except while nodes join or
 /// leave.
 const TARGETS_MAX: usize = 3 * detector::TARGETS_MAX;
@@ -64,7 +66,8 @@ impl LatestResponses {
     pub(super) fn vouch_for_node(&self, now: Instant) -> bool {
         let is_any_prompt =
             self.0.values().any(|(arrived, _)| now - *arrived < self.interval() * 2);
-        let limit = if is_any_prompt { self.interval() * 4 } else { LEASE_PATIENCE };
+        let usual = (self.interval() * 4).min(LEASE_PATIENCE_MAX);
+        let limit = if is_any_prompt { usual } else { usual.max(LEASE_PATIENCE) };
         self.have_majority(|(arrived, _)| now - *arrived < limit)
     }
 
@@ -106,7 +109,8 @@ mod tests {
             (vec![(1, 9), (2, 10)], true),
             (vec![(1, 9), (1, 10)], false),
             (vec![(1, 7), (2, 10)], false),
-            (vec![(1, 0), (2, 1)], true),
+            (vec![(1, 3), (2, 4)], true),
+            (vec![(1, 0), (2, 1)], false),
             (vec![(1, 10), (4, 10)], false),
         ] {
             let mut answers = LatestResponses::default();

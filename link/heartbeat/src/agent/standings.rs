@@ -18,6 +18,7 @@ const MISSED_BEATS_MIN: u32 = 2;
 #[derive(Default)]
 struct Silence {
     has_answered: bool,
+    has_stalled: bool,
     missed_beats: u32,
     beside_majority: u32,
     beside_any: u32,
@@ -49,11 +50,10 @@ impl Silences {
         }
     }
 
-    /// Records an answer of a server that serves no requests. It is left only beside a majority that
-    /// does, because load that stalls most servers must not drive all nodes to the last one.
+    /// Records an answer of a server that serves no requests.
     pub(super) fn record_stall(&mut self, server: &str) {
         if let Some(silence) = self.0.get_mut(server) {
-            silence.beside_any = 0;
+            silence.has_stalled = true;
         }
     }
 
@@ -66,6 +66,9 @@ impl Silences {
     ) -> Standings {
         self.0.retain(|server, _| servers.contains(server));
         let has_any = self.0.values().any(|silence| silence.has_answered);
+        // Load that stalls most servers must not drive all nodes to the last one.
+        let most_stall =
+            self.0.values().filter(|silence| silence.has_stalled).count() > servers.len() / 2;
         let mut standings = Standings::new();
         for server in servers {
             let unheard = Silence { missed_beats: MISSED_BEATS_MIN, ..Silence::default() };
@@ -75,9 +78,13 @@ impl Silences {
                 silence.beside_majority += u32::from(has_majority);
                 silence.beside_any += u32::from(has_any);
             }
+            if most_stall && silence.has_stalled {
+                silence.beside_any = 0;
+            }
             standings.insert(server.clone(), silence.standing(interval));
+            silence.has_answered = false;
+            silence.has_stalled = false;
         }
-        self.0.values_mut().for_each(|silence| silence.has_answered = false);
         standings
     }
 }
@@ -89,7 +96,7 @@ mod tests {
     #[test]
     fn a_server_is_silent_only_beside_others_that_answer() {
         // Each row has the interval, the servers that answer for a number of beats, and what
-        // becomes of `a`.
+        // becomes of `a`. A capital letter answers that it is stalled.
         for (millis, phases, expected) in [
             (500, &[("bc", 1)][..], Answering),
             (500, &[("bc", 5)], Late),
@@ -100,6 +107,10 @@ mod tests {
             (500, &[("bc", 5), ("abc", 1), ("bc", 5)], Late),
             (500, &[("b", 15)], Late),
             (500, &[("b", 16)], Silent),
+            (500, &[("Abc", 6)], Silent),
+            (500, &[("Ab", 16)], Silent),
+            (500, &[("ABc", 600)], Late),
+            (500, &[("Ac", 15), ("ABc", 1), ("Ac", 15)], Late),
             (4000, &[("", 9), ("bc", 1)], Late),
             (4000, &[("bc", 2)], Silent),
         ] {
@@ -110,8 +121,12 @@ mod tests {
             assert_eq!(standings["a"], Late);
             for (answering, beats) in [("abc", 1)].iter().chain(phases) {
                 for _ in 0..*beats {
-                    answering.chars().for_each(|name| silences.record_answer(&name.to_string()));
-                    standings = silences.end_beat(&servers, interval, answering.len() > 1);
+                    let serving = answering.matches(char::is_lowercase);
+                    serving.clone().for_each(|name| silences.record_answer(name));
+                    for name in answering.matches(char::is_uppercase) {
+                        silences.record_stall(&name.to_lowercase());
+                    }
+                    standings = silences.end_beat(&servers, interval, serving.count() > 1);
                 }
             }
             assert_eq!(standings["a"], expected, "{millis} ms, {phases:?}");
