@@ -28,6 +28,8 @@ use crate::wire::{
 
 /// The number of messages from a node after which the server briefly stops reading its channel.
 const BURST: usize = 32;
+/// The same for reports, which are larger and are read on the thread that answers heartbeats.
+const REPORT_BURST: usize = 4;
 const BURST_PAUSE: Duration = Duration::from_millis(20);
 
 /// The server's view of pods and nodes.
@@ -76,7 +78,7 @@ impl Server {
         let number = self.report_channels.fetch_add(1, Relaxed);
         let _withdrawal = OnDrop(|| self.requests.lock().withdraw_report(node, number));
         loop {
-            for _ in 0..BURST {
+            for _ in 0..REPORT_BURST {
                 match channel.receiver.receive().await {
                     Ok(Some(report)) => self.requests.lock().record_report(node, number, report),
                     Ok(None) => self.requests.lock().withdraw_report(node, number),

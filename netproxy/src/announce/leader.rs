@@ -211,7 +211,11 @@ impl Nodes {
             // may already hold the address.
             let chosen = present.or_else(|| {
                 let load = |name: &String| loads.get(name).copied();
-                able().filter(|_| is_settled).min_by_key(|(name, _)| load(name))
+                // A node that is only excused may be dead, so it gets no further address.
+                let has_reported = |name: &String| now - self.nodes[name].reported <= OVERDUE;
+                able()
+                    .filter(|(name, _)| is_settled && has_reported(name))
+                    .min_by_key(|(name, _)| load(name))
             });
             if let Some((name, _)) = chosen {
                 *loads.entry(name).or_default() += 1;
@@ -267,6 +271,21 @@ mod tests {
             !nodes.handle_report("other", offering(&[1]), Some(1), at(*millis)).addresses.is_empty()
         });
         assert_eq!(moved, Some(2550));
+    }
+
+    #[test]
+    fn an_excused_node_gets_no_further_address() {
+        let mut nodes = Nodes::default();
+        let start = Instant::now();
+        let at = |millis| start + Duration::from_millis(millis);
+        let request = AnnouncementReport { is_request: true, ..offering(&[1]) };
+        nodes.handle_report("dead", request, Some(1), start);
+        nodes.handle_report("other", offering(&[1]), Some(1), at(400));
+        nodes.excuse_requests(at(400), at(600));
+        assert_eq!(
+            nodes.handle_report("other", offering(&[1]), Some(1), at(600)).addresses.len(),
+            1
+        );
     }
 
     #[test]

@@ -8,7 +8,8 @@ use std::{
 
 /// The resting nodes that offer an address report about this far apart, so a vacancy is soon filled.
 const TURN: Duration = Duration::from_millis(20);
-const REST_MAX: Duration = Duration::from_secs(30);
+/// If all other nodes are lost, the last one still takes an address over within 15 s.
+const REST_MAX: Duration = Duration::from_secs(8);
 /// How often lost nodes are forgotten, and by how much a node may be late.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -70,7 +71,7 @@ mod tests {
                 .as_millis()
         };
         assert_eq!((0..2000).map(|report| rest(report % 100, &[1], 0)).max(), Some(2_000));
-        assert_eq!((0..2000).map(|node| rest(node, &[1], 0)).max(), Some(30_000));
+        assert_eq!((0..2000).map(|node| rest(node, &[1], 0)).max(), Some(8_000));
         assert_eq!([rest(1, &[1, 2], 0), rest(2, &[1, 2], 0)], [20, 40]);
         assert_eq!(rest(1, &[1], 50), 20);
     }

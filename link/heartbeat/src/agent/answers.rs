@@ -13,8 +13,8 @@ const MEMORY: Duration = Duration::from_secs(15);
 /// How long heartbeats replace the Lease while no server answers. Earlier renewals would add writes
 /// just when the servers are behind, and later ones could miss a grace period of 20 s.
 const LEASE_PATIENCE: Duration = Duration::from_secs(8);
-/// The same in the largest clusters, whose heartbeats are 4 s apart.
-const LEASE_PATIENCE_MAX: Duration = Duration::from_secs(12);
+/// The same in the largest clusters, whose heartbeats are 4 s apart. It ends at the third beat.
+const LEASE_PATIENCE_MAX: Duration = Duration::from_secs(10);
 /// The maximum number of machines to probe. Servers agree on the targets except while nodes join or
 /// leave.
 const TARGETS_MAX: usize = 3 * detector::TARGETS_MAX;
