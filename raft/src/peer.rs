@@ -8,6 +8,7 @@
 
 mod acknowledged;
 mod addresses;
+mod appends;
 mod attempt;
 mod backpressure;
 mod campaign;

@@ -17,6 +17,8 @@ const LATE_SLOTS_MIN: usize = 2;
 /// Buckets double from 0.125 ms; the last one is open.
 const BUCKETS: usize = 20;
 const FIRST_BUCKET_MICROS: u64 = 125;
+/// No limit is this low. Fsyncs do not overlap, so a slot has at most a thousand longer ones.
+const QUICK: Duration = Duration::from_millis(1);
 
 /// The fsyncs of one log, shared by the flusher and the health check.
 #[derive(Default)]
@@ -32,6 +34,8 @@ struct Window {
 struct Slot {
     begins: Instant,
     counts: [u32; BUCKETS],
+    /// The fsyncs that may be late. Buckets are too coarse to be compared with a limit.
+    not_quick: Vec<Duration>,
 }
 
 /// A summary of the window.
@@ -69,10 +73,11 @@ impl Window {
         self.forget(now);
         let fresh = self.slots.back().is_none_or(|slot| now >= slot.begins + SLOT);
         if fresh {
-            self.slots.push_back(Slot { begins: now, counts: [0; BUCKETS] });
+            self.slots.push_back(Slot { begins: now, counts: [0; BUCKETS], not_quick: Vec::new() });
         }
         if let Some(slot) = self.slots.back_mut() {
             slot.counts[bucket(took)] += 1;
+            slot.not_quick.extend((took > QUICK).then_some(took));
         }
     }
 
@@ -86,13 +91,11 @@ impl Window {
     fn summary(&self, limit: Duration, now: Instant) -> Summary {
         let mut counts = [0u32; BUCKETS];
         let (mut late, mut late_slots) = (0, 0);
-        // Fsyncs in the same bucket as the limit are not late.
-        let first_late = bucket(limit) + 1;
         for slot in &self.slots {
             for (sum, count) in counts.iter_mut().zip(slot.counts) {
                 *sum += count;
             }
-            let here: u32 = slot.counts.iter().skip(first_late).sum();
+            let here: u32 = slot.not_quick.iter().map(|took| u32::from(*took > limit)).sum();
             late += here;
             late_slots += usize::from(here > 0);
         }
@@ -195,6 +198,15 @@ mod tests {
             }
         }
         assert!(!disk.summary().is_slow, "one in a thousand is rare");
+    }
+
+    #[tokio::test]
+    async fn the_limit_is_exact() {
+        for (millis, is_slow) in [(150, false), (151, true)] {
+            let mut disk = Disk::new();
+            (0..20).for_each(|_| disk.sync(millis));
+            assert_eq!(disk.summary().is_slow, is_slow, "{millis} ms");
+        }
     }
 
     #[tokio::test]

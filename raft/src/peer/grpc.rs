@@ -8,7 +8,7 @@ use hyper_util::rt::TokioIo;
 use kontiki_base::CancellationToken;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use tokio::{io::BufReader, net::TcpStream};
+use tokio::{io::BufReader, net::TcpStream, runtime::Handle};
 use tokio_rustls::TlsConnector;
 use tonic::{
     Request, Status,
@@ -38,6 +38,8 @@ const WINDOW_BYTES: u32 = 4 << 20;
 
 struct Grpc {
     tls: TlsConnector,
+    /// Raft's own runtime.
+    runtime: Handle,
     channels: Mutex<HashMap<(MemberId, ConnectionClass), (String, Channel)>>,
 }
 
@@ -47,7 +49,11 @@ pub(crate) fn grpc(options: &Options) -> Result<Arc<dyn Transport>, Error> {
         address: options.listen.to_string(),
         reason: error.to_string(),
     })?;
-    Ok(Arc::new(Grpc { tls: TlsConnector::from(Arc::new(config)), channels: Mutex::default() }))
+    Ok(Arc::new(Grpc {
+        tls: TlsConnector::from(Arc::new(config)),
+        runtime: Handle::current(),
+        channels: Mutex::default(),
+    }))
 }
 
 impl Grpc {
@@ -97,6 +103,9 @@ impl Grpc {
                 ))
             }
         });
+        // A connection lives on the runtime on which it is made. That of the first caller may be the
+        // one of requests, where it would miss its pings under load.
+        let _runtime = self.runtime.enter();
         Ok(endpoint.connect_with_connector_lazy(connector))
     }
 }

@@ -19,6 +19,7 @@ use tonic::Status;
 
 use super::{
     Attempt, ExamineRequest, ExamineResponse, HelloResponse, LeaseQuery, MembershipRequest, Peers,
+    appends::Appends,
     attempt::Forwarded,
     backpressure, campaign, decode, encode, forward,
     greeting::HelloRequest,
@@ -98,6 +99,7 @@ pub(crate) struct ServiceContext {
 
 pub(crate) struct Service {
     handler: Arc<dyn PeerHandler>,
+    appends: Appends,
     member: ServiceContext,
     tasks: Tasks,
     shutdown: CancellationToken,
@@ -160,6 +162,7 @@ impl Service {
             campaign::run(member.clone(), campaigns, tasks.shutdown()),
         );
         Service {
+            appends: Appends::new(member.raft.clone()),
             tasks: tasks.clone(),
             shutdown: tasks.shutdown(),
             lost,
@@ -351,15 +354,15 @@ impl Service {
             read.and_then(|frame| decode(&frame)).ok()
         });
         let answers = self
-            .member
-            .raft
-            .stream_append(requests)
+            .appends
+            .clone()
+            .answer(requests.boxed())
             .inspect(move |_| {
                 if let Some(count) = &answered {
                     count.send_modify(|count| *count += 1);
                 }
             })
-            .map(|answer| answer.map(|answer| encode(&answer)).map_err(stopped))
+            .map(|answer| answer.map(|answer| encode(&answer)))
             .take_until(self.shutdown.clone().cancelled_owned());
         Ok(answers.boxed())
     }
@@ -388,6 +391,6 @@ impl Service {
     }
 }
 
-fn stopped(error: impl std::fmt::Display) -> Status {
+pub(super) fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }

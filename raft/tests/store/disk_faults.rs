@@ -69,6 +69,34 @@ async fn leader_with_a_slow_disk_hands_leadership_over_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn heartbeats_do_not_wait_for_a_slow_disk_but_for_one_that_hangs() {
+    let lab = Lab::new();
+    let mut members = three(&lab).await;
+    leader_first(&mut members).await;
+    let leader = &members[0];
+    leader.must("put key before").await;
+    converge(&members).await;
+    for follower in &members[1..] {
+        follower.must("trap log.flush=sleep:30000").await;
+    }
+    let reading = async {
+        // The read needs heartbeats that the followers get after the entry.
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        leader.must("index").await;
+        leader.wait_for_log("this member reaches no quorum").await;
+    };
+    let writing = async {
+        let outcome = leader.tell("put key after").await;
+        assert!(outcome.is_err(), "no follower has the entry on its disk");
+        std::future::pending().await
+    };
+    tokio::select! { biased;
+        () = writing => {}
+        () = reading => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn election_timeouts_narrow_when_the_disk_has_recovered() {
     let lab = Lab::new();
     let mut members = three(&lab).await;
