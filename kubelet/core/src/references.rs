@@ -209,14 +209,19 @@ impl<T: Object> Watched<T> {
     }
 
     async fn read(&self, uid: &str, namespace: &str, name: &str) -> Result<Option<Arc<T>>, Error> {
+        let key = ObjectKey::new(namespace, name);
+        let last_known = || self.entries.lock().get(&key)?.source.last_known();
+        // Nearly every pod reads its namespace's CA, whose version the node is told anyway.
+        if let Some(version) = self.versions.get(&key)
+            && let Some(object) =
+                last_known().filter(|known| revision(&**known) == revision(&*version))
+        {
+            self.saw(uid, &object);
+            return Ok(Some(object));
+        }
         match self.client.find::<T>(namespace, name).await {
             Ok(found) => Ok(found.map(Arc::new).inspect(|object| self.saw(uid, object))),
-            Err(error) if error.is_transient() => {
-                let key = ObjectKey::new(namespace, name);
-                let seen =
-                    self.entries.lock().get(&key).and_then(|entry| entry.source.last_known());
-                seen.map(Some).ok_or(error)
-            }
+            Err(error) if error.is_transient() => last_known().map(Some).ok_or(error),
             Err(error) => Err(error),
         }
     }
@@ -254,6 +259,28 @@ mod tests {
     use kontiki_json::json;
 
     use super::*;
+
+    #[tokio::test]
+    async fn an_object_with_a_known_version_is_read_once() {
+        let client = Client::new(tower::service_fn(|_| {
+            pending::<io::Result<http::Response<kontiki_client::Body>>>()
+        }));
+        let at = |version: &str| {
+            let metadata = json!({"namespace": "a", "name": "ca", "resourceVersion": version});
+            ConfigMap::read(&json!({"metadata": metadata})).unwrap()
+        };
+        let versions = Store::new();
+        versions.replace(vec![at("7")], 0);
+        let watched = Watched::new(client, Tasks::new(), versions.clone());
+        let on_change: OnChange = Arc::new(|_| ());
+        watched.add(ObjectKey::new("a", "ca"), "uid", &on_change);
+        let asks = || futures::FutureExt::now_or_never(watched.read("uid", "a", "ca")).is_none();
+        assert!(asks());
+        watched.saw("uid", &Arc::new(at("7")));
+        assert!(!asks());
+        versions.replace(vec![at("8")], 0);
+        assert!(asks());
+    }
 
     #[tokio::test]
     async fn an_object_is_watched_only_while_no_versions_come() {

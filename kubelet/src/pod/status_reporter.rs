@@ -1,6 +1,7 @@
 //! Writes a pod's status to the API server: one write at a time, only changes, newest first.
 //! Deletes the object when the pod has terminated.
 
+mod interim;
 mod patch;
 
 use std::{sync::Arc, time::Duration};
@@ -48,6 +49,10 @@ pub struct StatusReporter {
     watched_before_write: u64,
     in_flight: Option<(BoxFuture<'static, WriteResult>, Sent)>,
     retry_at: Option<Instant>,
+    /// When an [interim] status is written if no other has replaced it.
+    interim_until: Option<Instant>,
+    /// Whether the worker was woken for that time. It may be unable to report, and must not spin.
+    is_interim_due: bool,
     backoff: Backoff,
     deleted: bool,
     /// The object does not exist any more.
@@ -70,6 +75,8 @@ impl StatusReporter {
             watched_before_write: revision(pod),
             in_flight: None,
             retry_at: None,
+            interim_until: None,
+            is_interim_due: false,
             backoff: Backoff::new(Duration::from_millis(100), Duration::from_secs(10)),
             deleted: false,
             object_gone: false,
@@ -83,9 +90,10 @@ impl StatusReporter {
         self.desired.as_ref().unwrap_or(&self.api_status)
     }
 
-    /// Returns whether the API was found to have the status that the worker has observed.
+    /// Returns whether the API was found to have the status that the worker has observed, or
+    /// lacks only an [interim] one.
     pub fn is_settled(&self) -> bool {
-        self.is_settled
+        self.is_settled || self.interim_until.is_some()
     }
 
     /// Takes the status of a newer version of the pod.
@@ -111,6 +119,7 @@ impl StatusReporter {
     /// Starts a write if one is needed and none is running.
     pub fn sync(&mut self, context: &Arc<Context>, pod: &Pod) {
         let waits = self.retry_at.is_some_and(|time| time > Instant::now());
+        let interim_until = self.interim_until.take();
         if self.in_flight.is_some() || self.object_gone || waits {
             return;
         }
@@ -126,6 +135,9 @@ impl StatusReporter {
         let next = if self.is_settled { None } else { self.next_write() };
         self.is_settled = next.is_none();
         let Some(sent) = next else { return };
+        if self.postpones(pod, interim_until) {
+            return;
+        }
         let patch = json!({ "metadata": { "uid": uid }, "status": sent.changes });
         let key = ObjectKey::from_object(pod);
         let client = context.node.client.clone();
@@ -137,6 +149,16 @@ impl StatusReporter {
         };
         self.watched_before_write = self.watched;
         self.in_flight = Some((Box::pin(write), sent));
+    }
+
+    /// Returns whether the write waits for the next status, at most until an earlier `deadline`.
+    fn postpones(&mut self, pod: &Pod, deadline: Option<Instant>) -> bool {
+        let now = Instant::now();
+        let latest = now + interim::patience(pod, &self.api_status, self.reported());
+        let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
+        self.interim_until = (deadline > now).then_some(deadline);
+        self.is_interim_due = false;
+        self.interim_until.is_some()
     }
 
     /// Returns the next write to send, if the status has changed.
@@ -174,7 +196,7 @@ impl StatusReporter {
         false
     }
 
-    /// Waits for the running write, or for the time of the next retry.
+    /// Waits for the running write, or for the time of the next one.
     pub async fn wait(&mut self) {
         if let Some((write, _)) = &mut self.in_flight {
             let wrote = write.await;
@@ -183,6 +205,9 @@ impl StatusReporter {
         } else if let Some(time) = self.retry_at {
             sleep_until(time).await;
             self.retry_at = None;
+        } else if let Some(time) = self.interim_until.filter(|_| !self.is_interim_due) {
+            sleep_until(time).await;
+            self.is_interim_due = true;
         } else {
             std::future::pending().await
         }
@@ -249,6 +274,14 @@ fn value(status: &PodStatus) -> Value {
                 || is_own_disruption(kind, condition["reason"].as_str())
         });
         conditions.sort_by_key(|condition| condition["type"].as_str().map(str::to_owned));
+    }
+    // The API server adds an empty last state, which must not count as a difference.
+    for list in ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"] {
+        for container in value.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
+            if container["lastState"].is_null() {
+                container["lastState"] = json!({});
+            }
+        }
     }
     value
 }

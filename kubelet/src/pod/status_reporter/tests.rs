@@ -85,3 +85,33 @@ fn patch_with_a_wrong_base_is_followed_by_another() {
     assert!(writes_again(&mut reporter, with_status(7, &stored)));
     assert!(!writes_again(&mut reporter, with_status(8, &stored)), "the server insists");
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_an_interim_status_waits_for_the_next_one() {
+    for (is_deleting, phase, desired, seconds) in [
+        (false, "Pending", json!({"phase": "Pending", "hostIP": "10.0.0.1"}), 1),
+        (false, "Pending", json!({"phase": "Pending", "podIP": "10.42.0.1"}), 0),
+        (false, "Pending", json!({"phase": "Failed"}), 0),
+        (false, "Running", json!({"phase": "Running", "observedGeneration": 2}), 0),
+        (true, "Running", json!({"phase": "Running", "observedGeneration": 2}), 3),
+        (true, "Running", json!({"phase": "Succeeded", "observedGeneration": 2}), 0),
+    ] {
+        let mut pod = pod(5, phase);
+        pod.metadata.deletion_timestamp = is_deleting.then(|| jiff::Timestamp::UNIX_EPOCH.into());
+        let mut reporter = StatusReporter::new(&pod);
+        reporter.desired = with_status(0, &desired).status;
+        let started = Instant::now();
+        while reporter.postpones(&pod, reporter.interim_until) {
+            reporter.wait().await;
+        }
+        assert_eq!(started.elapsed().as_secs(), seconds, "{desired}");
+    }
+}
+
+#[test]
+fn an_empty_last_state_is_no_change() {
+    let stored = json!({"containerStatuses": [{"name": "web", "lastState": {}}]});
+    let mut reporter = StatusReporter::new(&with_status(5, &stored));
+    reporter.desired = with_status(0, &json!({"containerStatuses": [{"name": "web"}]})).status;
+    assert!(reporter.next_write().is_none());
+}
