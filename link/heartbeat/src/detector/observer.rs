@@ -27,6 +27,9 @@ const BASELINE: Duration = Duration::from_secs(5);
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(12);
 /// An agent that is silent for this long is replaced as a prober.
 const PROBER_SILENCE_MAX: Duration = Duration::from_secs(15);
+/// The probes of one tick for late nodes whose machines are not known to have fallen silent. If all
+/// nodes are late, this server is the likely cause, and must not get more work.
+const LATE_PROBES_MAX: usize = 64;
 const MISSED_BY_SERVER: u32 = 3;
 const MISSED_BY_PEER: u32 = 2;
 /// How long to remember a silent agent that has no known Node object. On a witness, which has no
@@ -216,12 +219,21 @@ impl Observer {
             self.nodes.retain(|_, node| node.is_listed || now - node.heard < MEMORY);
             self.assign_probers(now);
         }
+        self.due_probes(interval, now)
+    }
+
+    fn due_probes(&mut self, interval: Duration, now: Instant) -> Vec<IpAddr> {
+        let known = self.nodes.values_mut().filter(|node| node.address.is_some());
+        let candidates = known.filter(|node| now >= node.next_probe || node.is_late(interval, now));
+        let (certain, mut late): (Vec<_>, Vec<_>) = candidates.partition(|node| {
+            now >= node.next_probe || node.by_server.is_some_and(|probed| probed.missed > 0)
+        });
+        late.sort_by_key(|node| node.next_probe);
+        late.truncate(LATE_PROBES_MAX);
         let mut due = Vec::new();
-        for node in self.nodes.values_mut() {
-            if now >= node.next_probe || node.is_late(interval, now) {
-                node.next_probe = now + BASELINE;
-                due.extend(node.address);
-            }
+        for node in certain.into_iter().chain(late) {
+            node.next_probe = now + BASELINE;
+            due.extend(node.address);
         }
         due.sort_unstable();
         due.dedup();

@@ -356,3 +356,23 @@ fn reported_work_reaches_the_leader_until_the_node_is_overdue() {
         assert!(impaired(&cluster).is_empty());
     }
 }
+
+#[test]
+fn late_nodes_take_turns_in_being_probed_unless_their_machines_are_silent() {
+    let started = Instant::now();
+    let mut observer = Observer::new(started);
+    for host in 0..200 {
+        let content = HeartbeatContent { address: address(host), is_server: false, echoes: &[] };
+        observer.heartbeat(&host.to_string(), content, started);
+    }
+    assert_eq!(observer.tick(started).len(), 200);
+    observer.record_probes(vec![Echo { address: address(NODE), silent_ms: 0, missed: 1 }]);
+    let mut probed = BTreeSet::new();
+    for tick in 3..7 {
+        let targets = observer.tick(started + TICK * tick);
+        assert_eq!(targets.len(), 65);
+        assert!(targets.contains(&address(NODE)));
+        probed.extend(targets);
+    }
+    assert_eq!(probed.len(), 200);
+}
