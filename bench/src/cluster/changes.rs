@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use futures::{StreamExt, stream::FuturesUnordered};
 use kontiki_api::{Object, k8s_openapi::api::core::v1::ConfigMap, slim::Pod};
 use kontiki_base::tasks::Tasks;
-use kontiki_client::{Client, Informer, ListOptions, ObjectKey};
+use kontiki_client::{Client, Error, Informer, ListOptions, ObjectKey};
 use kontiki_lab::cluster::Cluster;
 use kontiki_testkit::eventually;
 use parking_lot::Mutex;
@@ -56,7 +56,9 @@ struct Pods {
     deleted: usize,
     replaced: usize,
     repeated: usize,
+    /// The deletions that did not happen, including the refused ones.
     failed: usize,
+    refused: usize,
 }
 
 pub(super) struct Changes {
@@ -144,6 +146,13 @@ impl Changes {
         self.pods.lock().ending.insert(key.clone(), due);
         match delete::<Pod>(&self.client, &key).await {
             Ok(repeats) => self.pods.lock().repeated += usize::from(repeats > 0),
+            Err(Error::Api { code: 429, .. }) => {
+                let mut pods = self.pods.lock();
+                pods.ending.remove(&key);
+                pods.running.push(key);
+                pods.refused += 1;
+                return None;
+            }
             Err(error) => {
                 tracing::warn!("a deletion has failed after {:.1?}: {error}", due.elapsed());
                 self.pods.lock().ending.remove(&key);
@@ -168,7 +177,8 @@ impl Changes {
 
         let pods = self.pods.lock();
         report.add_count("changes_repeated", pods.repeated);
-        report.add_count("changes_failed", pods.failed);
+        report.add_count("changes_refused", pods.refused);
+        report.add_count("changes_failed", pods.failed - pods.refused);
     }
 }
 

@@ -126,6 +126,8 @@ impl<'a> Figures<'a> {
         report.add("all_writes_over_100ms", 100.0 * (1.0 - writes("le=\"0.1\"") / all), "%");
         let refused = growth("apiserver_flowcontrol_rejected_requests_total", &[]);
         report.add("requests_refused", refused, "");
+        let dropped = growth("kontiki_overload_held_requests_total", &["\"event\"", "\"refused\""]);
+        report.add("events_refused", dropped, "");
         report.add("watches_ended", growth("apiserver_request_total", &["\"WATCH\""]), "");
         report.add("leader_changes_seen", growth("etcd_server_leader_changes_seen_total", &[]), "");
         report.add("feed_per_change", growth(FEED_BYTES, &[]) / changes as f64, "bytes");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use kontiki_lab::{Signal, cluster::Cluster};
 use kontiki_testkit::eventually;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{
     STEP_MAX,
@@ -15,8 +15,10 @@ use super::{
 };
 use crate::report::Report;
 
-/// A rate is tried for two such times. The first one fills the queues.
-const HALF_STEP: Duration = Duration::from_secs(20);
+/// The time in which a new rate fills the queues.
+const SETTLING: Duration = Duration::from_secs(20);
+/// The time over which a rate is measured. Pods finish in waves of several seconds.
+const MEASURED: Duration = Duration::from_secs(40);
 const STEP_FACTOR: f64 = 1.4;
 /// The search ends when no step has completed this share of the current rate.
 const SATURATED: f64 = 0.6;
@@ -31,8 +33,8 @@ pub(super) async fn find_rate(changes: &Changes, first: f64, report: &mut Report
     // A cluster with a backlog batches more, so it may complete more after the first rate that it
     // has missed. The search goes on until far more is offered than was ever completed.
     loop {
-        let period = offer(changes, rate, HALF_STEP, HALF_STEP).await;
-        let completed = period.completed() as f64 / HALF_STEP.as_secs_f64();
+        let period = offer(changes, rate, SETTLING, MEASURED).await;
+        let completed = period.completed() as f64 / MEASURED.as_secs_f64();
         say(&format!("{completed:.1} of {rate:.1} changes a second are completed"));
         sustained = sustained.max(completed.min(rate));
         if sustained < SATURATED * rate {
@@ -43,7 +45,7 @@ pub(super) async fn find_rate(changes: &Changes, first: f64, report: &mut Report
     ensure!(rate > first, "{first} changes a second are too many; lower --rate");
     report.add("sustained", sustained, "/s");
     eventually("all changes are done", STEP_MAX, async || changes.unfinished() == 0).await?;
-    offer(changes, sustained / 2.0, HALF_STEP / 2, HALF_STEP).await.report("_before", report);
+    offer(changes, sustained / 2.0, SETTLING / 2, MEASURED).await.report("_before", report);
     Ok(sustained)
 }
 
@@ -56,15 +58,24 @@ pub(super) async fn exceed(
     say("overloading");
     changes.take_period();
     let afterwards = async {
-        sleep(duration).await;
+        let _ = timeout(duration, show_progress(changes)).await;
         let period = changes.take_period();
         let completed = period.completed() as f64 / duration.as_secs_f64();
         report.add("completed_of_sustained", 100.0 * completed / sustained, "%");
         report.add_count("backlog", changes.unfinished());
         period.report("_during", report);
-        offer(changes, sustained / 2.0, RECOVERY, HALF_STEP).await.report("_after", report);
+        offer(changes, sustained / 2.0, RECOVERY, MEASURED).await.report("_after", report);
     };
     tokio::join!(changes.make(3.0 * sustained, duration), afterwards);
+}
+
+async fn show_progress(changes: &Changes) {
+    loop {
+        let before = changes.count();
+        sleep(MEASURED).await;
+        let rate = (changes.count() - before) as f64 / MEASURED.as_secs_f64();
+        say(&format!("{rate:.1} a second are accepted; {} pods wait", changes.unfinished()));
+    }
 }
 
 /// Makes changes, and returns what has finished during `measured`, which follows `skipped`.
