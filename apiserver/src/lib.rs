@@ -18,6 +18,7 @@
 
 pub mod admission;
 mod aggregation;
+mod backlog;
 mod bootstrap;
 pub mod cache;
 mod cluster_reader;
@@ -34,6 +35,7 @@ pub mod metrics;
 mod node_usage;
 mod openapi;
 pub mod options;
+mod overload;
 pub mod pipeline;
 mod pod_conditions;
 mod quota;

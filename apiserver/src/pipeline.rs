@@ -11,6 +11,7 @@ mod authorize;
 mod browsers;
 mod encode_response;
 mod fairness;
+mod give_way;
 mod impersonate;
 mod limits;
 mod observe;
@@ -66,6 +67,7 @@ pub static STAGES: &[Stage] = &[
     stage("audit (received)", audit::received),
     stage("cross-origin requests", browsers::refuse_cross_origin),
     stage("impersonation", impersonate::run),
+    stage("overload", give_way::run),
     stage("priority and fairness", fairness::run),
     stage("authorisation", authorize::run),
     stage("aggregated API servers", aggregate::run),

@@ -159,7 +159,8 @@ impl<'a> QuotaCharge<'a> {
 
     /// Writes the object and charges its quotas.
     pub(crate) async fn write(&self, write: Write<'_>) -> Result<WriteOutcome, Status> {
-        let _turn = self.quotas.locks.lock(self.target.namespace).await;
+        let turn = self.quotas.locks.lock(self.target.namespace);
+        let _turn = self.writer.seat.outside_backlog(turn).await;
         // All servers charge in the same order, and charges stay while the last transaction is
         // retried, so that none is refunded needlessly.
         let mut deltas = self.check_limits().await?;

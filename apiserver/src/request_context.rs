@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Instant};
 use bytes::{Bytes, BytesMut};
 use futures::{FutureExt, future::BoxFuture};
 use http::request::Parts;
-use http_body_util::{BodyExt, Empty, combinators::UnsyncBoxBody};
+use http_body_util::{BodyExt, Empty, Full, combinators::UnsyncBoxBody};
 use jiff::Timestamp;
 use kontiki_access::{
     audit::{self, Record},
@@ -112,13 +112,12 @@ impl RequestContext {
         let body = self.body.get_mut().take();
         let wanted = self.audit.as_ref().is_some_and(Record::logs_request_body);
         let keep = wanted.then(|| self.annotations.clone());
-        async move {
+        let seat = self.seat.clone();
+        let reading = async move {
             let Some(mut body) = body else { return Ok(Bytes::new()) };
             let mut whole = BytesMut::new();
             while let Some(frame) = body.frame().await {
-                let frame = frame.map_err(|error| {
-                    Status::bad_request(format!("cannot read the body: {error}"))
-                })?;
+                let frame = frame.map_err(|error| unreadable(&error))?;
                 let Ok(data) = frame.into_data() else { continue };
                 if whole.len() + data.len() > BODY_BYTES_MAX {
                     let limit = format!("limit is {BODY_BYTES_MAX}");
@@ -131,8 +130,23 @@ impl RequestContext {
                 notes.keep_request(&whole);
             }
             Ok(whole)
+        };
+        async move { seat.outside_backlog(reading).await }.boxed()
+    }
+
+    /// Receives a body of at most `bytes_max`, and keeps it for its reader. Returns nothing for a
+    /// larger one, or one of unknown length.
+    pub(crate) async fn peek_body(&mut self, bytes_max: u64) -> Result<Bytes, Status> {
+        let length =
+            self.body.get_mut().as_ref().and_then(|body| http_body::Body::size_hint(body).exact());
+        if length.is_none_or(|length| length > bytes_max) {
+            return Ok(Bytes::new());
         }
-        .boxed()
+        let bytes =
+            self.take_body().collect().await.map_err(|error| unreadable(&error))?.to_bytes();
+        let body = Full::new(bytes.clone()).map_err(|never| match never {});
+        *self.body.get_mut() = Some(body.boxed_unsync());
+        Ok(bytes)
     }
 
     /// The unread body, to be forwarded; empty if it was taken before.
@@ -250,4 +264,8 @@ impl RequestContext {
     pub fn resource(&self) -> Result<&Arc<Resource>, Status> {
         self.resource.as_ref().ok_or_else(Status::no_such_resource)
     }
+}
+
+fn unreadable(error: &BodyError) -> Status {
+    Status::bad_request(format!("cannot read the body: {error}"))
 }

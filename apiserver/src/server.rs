@@ -43,6 +43,7 @@ use crate::{
     metrics::parts::Part,
     node_usage::NodeUsages,
     options::Options,
+    overload::{self, Overload},
     quota::Quotas,
     request_context::Source,
     response::{Body, BodyError},
@@ -141,6 +142,7 @@ impl ApiServer {
             flow_control: options
                 .priority_and_fairness
                 .then(|| FlowControl::new(options.max_mutating_inflight + options.max_inflight)),
+            overload: Arc::new(Overload::new()),
             mutating_inflight: inflight_limit(options.max_mutating_inflight),
             inflight: inflight_limit(options.max_inflight),
             shutdown: tasks.shutdown(),
@@ -159,6 +161,11 @@ impl ApiServer {
         sync::start(&state, tasks);
         tasks.spawn_infallible(BOOTSTRAP, bootstrap::run(state.clone(), tasks.shutdown()));
         Ok(ApiServer { state, client_roots, gateway: Arc::default() })
+    }
+
+    /// Makes this server slow its clients down also when only the leader is overloaded.
+    pub fn share_overload(&self, store: &kontiki_raft::Store, tasks: &Tasks) {
+        overload::share(&self.state.overload, store, tasks);
     }
 
     /// The keys of service account tokens.

@@ -23,6 +23,7 @@ use crate::{
     extension::DynExtension,
     node_usage::NodeUsages,
     options::Options,
+    overload::Overload,
     quota::Quotas,
     rbac_compiler::Compiler,
     storage::Storage,
@@ -68,6 +69,7 @@ pub struct ServerState {
     pub ready: watch::Sender<bool>,
     /// API priority and fairness. Without it, `mutating_inflight` and `inflight` limit requests.
     pub flow_control: Option<FlowControl>,
+    pub(crate) overload: Arc<Overload>,
     /// Limits concurrent mutating requests; `None` is unlimited.
     pub mutating_inflight: Option<Arc<Semaphore>>,
     /// Limits concurrent read-only requests.

@@ -97,6 +97,7 @@ impl Plugin for ImagePolicyWebhook {
         };
         let audit = &attributes.writer.annotations;
         let _excluded = crate::metrics::sli::excluded();
+        attributes.writer.seat.leave_backlog();
         let verdict = match policy.review(attributes.object, lists).await {
             Ok(verdict) => verdict,
             Err(_) if policy.default_allow => {

@@ -9,7 +9,10 @@ use super::{
     Attributes, Operation, Plugin,
     mirror_pods::{self, ANNOTATION as MIRROR},
 };
-use crate::{cache::object::Object, cluster_reader::ClusterReader, storage::object_key};
+use crate::{
+    cache::object::Object, cluster_reader::ClusterReader, shared_seat::SharedSeat,
+    storage::object_key,
+};
 
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Validity of the token; `token.rs` recognizes default tokens by it.
@@ -39,7 +42,9 @@ impl Plugin for ServiceAccount {
             .to_owned();
         spec["serviceAccountName"] = name.as_str().into();
         spec["serviceAccount"] = name.as_str().into();
-        let Some(account) = wait_for(cluster, attributes.namespace, &name).await? else {
+        let Some(account) =
+            wait_for(cluster, attributes.namespace, &name, &attributes.writer.seat).await?
+        else {
             let at = format!("{}/{name}", attributes.namespace);
             return Err(attributes.forbidden(&format!(
                 "error looking up service account {at}: serviceaccount {name:?} not found"
@@ -67,10 +72,12 @@ async fn wait_for(
     cluster: ClusterReader<'_>,
     namespace: &str,
     name: &str,
+    seat: &SharedSeat,
 ) -> Result<Option<Arc<Object>>, Status> {
     if let Some(account) = cluster.get_latest("", "serviceaccounts", namespace, name).await? {
         return Ok(Some(account));
     }
+    seat.leave_backlog();
     let cache = &cluster.caches.builtin("", "serviceaccounts").cache;
     let mut changed = cache.subscribe();
     let arrival = async {

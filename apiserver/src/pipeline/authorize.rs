@@ -51,7 +51,7 @@ fn passes_at_once(state: &ServerState, context: &RequestContext) -> Result<bool,
 
 async fn authorize(state: &ServerState, context: &RequestContext) -> Result<Flow, Status> {
     let attributes = Attributes::from_request(&context.user, &context.info);
-    let decision = state.authorize(&attributes).await;
+    let decision = context.seat.outside_backlog(state.authorize(&attributes)).await;
     let outcome = decision.require(&attributes);
     if context.audit.is_some() {
         let reason = if decision.error.is_some() {

@@ -23,6 +23,8 @@ pub(crate) struct FaultyStore {
     /// Number of updates of deployments that are to lose their race.
     pub(crate) lost_races: AtomicUsize,
     pub(crate) cluster_version: u32,
+    /// Writes of ConfigMaps wait while this is set. Each of them has a receiver.
+    pub(crate) holds_config_maps: tokio::sync::watch::Sender<bool>,
 }
 
 impl FaultyStore {
@@ -32,6 +34,7 @@ impl FaultyStore {
             not_serving: CancellationToken::new(),
             lost_races: AtomicUsize::new(0),
             cluster_version: kontiki_raft::DATA_LEVEL,
+            holds_config_maps: tokio::sync::watch::Sender::default(),
         }
     }
 
@@ -60,6 +63,9 @@ fn reason() -> BackendError {
 #[async_trait]
 impl Backend for FaultyStore {
     async fn txn(&self, txn: Txn) -> Result<TxnReply, BackendError> {
+        if format!("{txn:?}").contains("/registry/configmaps/default/") {
+            drop(self.holds_config_maps.subscribe().wait_for(|holds| !holds).await);
+        }
         self.overtake(&txn).await?;
         Backend::txn(&self.store, txn).await
     }

@@ -32,6 +32,7 @@ mod node_guards;
 mod node_view;
 mod not_serving;
 mod oidc;
+mod overload;
 mod placement;
 mod pod_network;
 mod policies;

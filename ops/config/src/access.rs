@@ -1,6 +1,6 @@
 //! Flags for authentication and for limits of requests, with kube-apiserver's names.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, thread::available_parallelism, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use kontiki_access::authn::{config::Config, oidc, static_token::StaticTokens, webhook};
@@ -48,9 +48,9 @@ settings! {
         oidc_ca_file: PathBuf, "FILE", prose "the system's";
         /// Concurrent requests that read; with priority and fairness, the sum of this and
         /// --max-mutating-requests-inflight is shared by all requests
-        max_requests_inflight: usize, "NUMBER", default "400";
+        max_requests_inflight: usize, "NUMBER", prose "100 for each of up to 8 cores, or 400 without priority and fairness";
         /// Concurrent requests that write
-        max_mutating_requests_inflight: usize, "NUMBER", default "200";
+        max_mutating_requests_inflight: usize, "NUMBER", prose "50 for each of up to 8 cores, or 200 without priority and fairness";
         /// Use API priority and fairness: flow schemas and priority levels
         enable_priority_and_fairness: bool, default "true";
     }
@@ -83,13 +83,25 @@ struct Inflight {
     by_priority: bool,
 }
 
+impl Inflight {
+    fn new(settings: &AccessSettings, cores: usize) -> Inflight {
+        /// With this many cores, the limits are those of kube-apiserver.
+        const UPSTREAM_CORES: usize = 4;
+        let by_priority = settings.enable_priority_and_fairness();
+        // Without queues, lower limits would refuse requests instead of ordering them. Many cores
+        // still share one disk.
+        let cores = if by_priority { cores.min(2 * UPSTREAM_CORES) } else { UPSTREAM_CORES };
+        Inflight {
+            reading: settings.max_requests_inflight.unwrap_or(100 * cores),
+            mutating: settings.max_mutating_requests_inflight.unwrap_or(50 * cores),
+            by_priority,
+        }
+    }
+}
+
 impl Access {
     pub(super) fn from_settings(settings: &AccessSettings) -> Result<Access> {
-        let inflight = Inflight {
-            reading: settings.max_requests_inflight(),
-            mutating: settings.max_mutating_requests_inflight(),
-            by_priority: settings.enable_priority_and_fairness(),
-        };
+        let inflight = Inflight::new(settings, available_parallelism().map_or(1, usize::from));
         let oidc = oidc_flags(settings);
         ensure!(
             settings.authentication_config.is_none()

@@ -93,8 +93,9 @@ fn the_api_server_has_the_same_defaults() {
     server.audit.apply(&mut applied).unwrap();
     assert_eq!(applied.anonymous_auth, own.anonymous_auth);
     assert_eq!(applied.authorization_modes, own.authorization_modes);
-    assert_eq!(applied.max_inflight, own.max_inflight);
-    assert_eq!(applied.max_mutating_inflight, own.max_mutating_inflight);
+    let cores = std::thread::available_parallelism().unwrap().get().min(8);
+    assert_eq!(applied.max_inflight, own.max_inflight * cores / 4);
+    assert_eq!(applied.max_mutating_inflight, own.max_mutating_inflight * cores / 4);
     assert_eq!(applied.priority_and_fairness, own.priority_and_fairness);
     assert_eq!(server.api_port, own.advertise_port);
     assert_eq!(server.not_ready_toleration, own.default_not_ready_toleration);

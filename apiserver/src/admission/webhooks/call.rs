@@ -99,6 +99,7 @@ async fn send(
     })?;
     let url = client.endpoint.url(&webhook.path, webhook.timeout);
     let _excluded = crate::metrics::sli::excluded();
+    seat.leave_backlog();
     let slot = tokio::time::timeout(SLOT_WAIT_MAX, webhook.slots.acquire()).await;
     let _slot = slot.map_err(|_| Failure::Call {
         reason: format!("{CALLS_MAX} requests wait for it already"),

@@ -1,0 +1,152 @@
+//! Lets an overloaded cluster finish the pods that it has begun before it takes on further ones.
+//!
+//! Priority and fairness limits the requests themselves. But one cheap request that creates or deletes
+//! a pod causes a dozen others, so its sender has to be slowed down by the delay of those.
+//! `docs/dev/architecture/overload.md` has the whole picture.
+
+mod leader;
+mod pace;
+mod turns;
+pub(crate) mod work;
+
+use std::{sync::LazyLock, time::Duration};
+
+use bytes::Bytes;
+use kontiki_api::Status;
+use parking_lot::Mutex;
+use prometheus::{IntCounterVec, register_int_counter_vec};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
+
+pub(crate) use self::leader::share;
+use self::{leader::LeaderDelay, turns::Turns, work::Work};
+use crate::{backlog::Backlog, shared_seat::SharedSeat};
+
+/// The delay from which Events give way.
+const BUSY: Duration = Duration::from_millis(400);
+/// The delay at which clients' changes of pods are held. It keeps the servers fully used.
+const TARGET: Duration = Duration::from_millis(800);
+/// The delay of nodes' requests from which they are given no further pods.
+const SWAMPED: Duration = Duration::from_secs(2);
+/// A binding goes on after this time.
+const BINDING_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Events outlast an overload that is shorter than this.
+const EVENT_WAIT_MAX: Duration = Duration::from_secs(3);
+/// How often a waiting request looks at the delay.
+const RECHECK: Duration = Duration::from_secs(1);
+/// Waiting requests of each kind. Further ones are refused at once, which bounds their memory.
+const WAITING_MAX: usize = 2_000;
+
+static HELD: LazyLock<IntCounterVec> = LazyLock::new(|| {
+    register_int_counter_vec!(
+        "kontiki_overload_held_requests_total",
+        "Requests that had to give way because the cluster was behind with its own work.",
+        &["work", "result"]
+    )
+    .expect("the name is free")
+});
+
+pub(crate) struct Overload {
+    nodes: Backlog,
+    components: Backlog,
+    leader: LeaderDelay,
+    turns: Turns,
+    waiting_events: Semaphore,
+    event_refused: Mutex<Option<Instant>>,
+}
+
+impl Overload {
+    pub(crate) fn new() -> Overload {
+        Overload {
+            nodes: Backlog::new(),
+            components: Backlog::new(),
+            leader: LeaderDelay::default(),
+            turns: Turns::new(),
+            waiting_events: Semaphore::new(WAITING_MAX),
+            event_refused: Mutex::default(),
+        }
+    }
+
+    /// Returns whether a request goes on at once. The cluster's own work then counts as backlog while
+    /// its `seat` exists.
+    pub(crate) fn enter(&self, work: Work, seat: &SharedSeat) -> bool {
+        match work {
+            Work::Event => return self.delay() < BUSY,
+            Work::PodChange => return self.turns.passes_freely(self.delay()),
+            Work::Binding if self.nodes.delay() >= SWAMPED => return false,
+            Work::Binding | Work::OfComponent => seat.hold_entry(self.components.enter()),
+            Work::OfNode => seat.hold_entry(self.nodes.enter()),
+        }
+        true
+    }
+
+    /// Makes a request wait that could not [enter](Overload::enter).
+    pub(crate) async fn hold(
+        &self,
+        work: Work,
+        user: &str,
+        body: impl Future<Output = Result<Bytes, Status>>,
+    ) -> Result<(), Status> {
+        let (label, is_served) = match work {
+            Work::OfNode | Work::OfComponent => return Ok(()),
+            Work::Binding => {
+                comes_true(BINDING_WAIT_MAX, || self.nodes.delay() < SWAMPED).await;
+                ("binding", true)
+            }
+            Work::Event => {
+                let is_served = match self.waiting_events.try_acquire() {
+                    Ok(_place) => self.hold_event(&body.await?).await,
+                    Err(_) => false,
+                };
+                ("event", is_served)
+            }
+            Work::PodChange => ("pod-change", self.turns.wait(user, body, || self.delay()).await?),
+        };
+        HELD.with_label_values(&[label, if is_served { "served" } else { "refused" }]).inc();
+        let message = "the cluster is overloaded and first finishes the pods that it has begun; \
+                       try again with fewer requests at a time";
+        // With `Retry-After`, clients would send each request ten more times and prolong the overload.
+        if is_served { Ok(()) } else { Err(Status::too_many_requests(message, 0)) }
+    }
+
+    async fn hold_event(&self, body: &[u8]) -> bool {
+        // The type is plain text in all encodings, and decoding would cost what is to be saved.
+        const WARNING: &[u8] = b"Warning";
+        if body.windows(WARNING.len()).any(|word| word == WARNING) {
+            return true;
+        }
+        // Recorders write one Event at a time, so under lasting overload a wait would hold up warnings.
+        let lasts = self.event_refused.lock().is_some_and(|at| at.elapsed() < EVENT_WAIT_MAX);
+        if !lasts && comes_true(EVENT_WAIT_MAX, || self.delay() < BUSY).await {
+            return true;
+        }
+        *self.event_refused.lock() = Some(Instant::now());
+        false
+    }
+
+    fn own_delay(&self) -> Duration {
+        self.nodes.delay().max(self.components.delay())
+    }
+
+    /// Other followers do not count, so that one sick server cannot slow down the cluster.
+    fn delay(&self) -> Duration {
+        self.own_delay().max(self.leader.get())
+    }
+}
+
+/// Returns whether a condition holds within `limit`.
+async fn comes_true(limit: Duration, holds: impl Fn() -> bool) -> bool {
+    let started = Instant::now();
+    while started.elapsed() < limit {
+        sleep(RECHECK).await;
+        if holds() {
+            return true;
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests;

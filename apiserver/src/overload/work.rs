@@ -1,0 +1,59 @@
+//! Tells the requests that finish work from those that begin it.
+
+use kontiki_access::request_info::RequestInfo;
+use kontiki_api::user::UserInfo;
+
+/// The accounts with which an external controller manager creates or deletes pods.
+const POD_CONTROLLERS: [&str; 10] = [
+    "cronjob-controller",
+    "daemon-set-controller",
+    "device-taint-eviction-controller",
+    "generic-garbage-collector",
+    "job-controller",
+    "node-controller",
+    "pod-garbage-collector",
+    "replicaset-controller",
+    "replication-controller",
+    "statefulset-controller",
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Work {
+    OfNode,
+    OfComponent,
+    /// The scheduler gives a pod to a node.
+    Binding,
+    /// A client creates, deletes or evicts a pod, or creates a Job. Other workloads are left alone,
+    /// because their controllers merge changes, and because scaling them down ends an overload.
+    PodChange,
+    Event,
+}
+
+impl Work {
+    /// Returns `None` for a request that is neither counted nor held.
+    pub(crate) fn of(user: &UserInfo, info: &RequestInfo) -> Option<Work> {
+        if !info.is_resource || info.is_long_running() {
+            return None;
+        }
+        let is_component = is_component(&user.name);
+        match (info.verb, &*info.group, &*info.resource, &*info.subresource) {
+            ("create" | "patch" | "update", "" | "events.k8s.io", "events", _) => Some(Work::Event),
+            ("create", "", "pods", "binding") if is_component => Some(Work::Binding),
+            // These take long because they are large, also on an idle server.
+            ("list" | "deletecollection", ..) => None,
+            _ if is_component => Some(Work::OfComponent),
+            _ if user.node_name().is_some() => Some(Work::OfNode),
+            ("create" | "delete", "", "pods", "" | "eviction")
+            | ("create", "batch", "jobs", "") => Some(Work::PodChange),
+            _ => None,
+        }
+    }
+}
+
+fn is_component(user: &str) -> bool {
+    if let Some(account) = user.strip_prefix("system:serviceaccount:kube-system:") {
+        return POD_CONTROLLERS.contains(&account);
+    }
+    matches!(user, "system:kube-controller-manager" | "system:kube-scheduler")
+        || user.starts_with("system:kontiki:")
+}

@@ -1,0 +1,91 @@
+//! What a server does while its store is behind, and with requests whose clients have gone.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::{FutureExt, future::join_all};
+use http::Request;
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use kontiki_apiserver::ApiServer;
+use kontiki_base::{
+    pki::CertificateRequest,
+    tasks::TaskKind,
+    tls::{self, Roots},
+};
+use kontiki_json::json;
+use tokio::{net::TcpStream, time::sleep};
+use tokio_rustls::TlsConnector;
+
+use crate::{
+    fairness::allow,
+    faulty_store::FaultyStore,
+    support::{CONFIG_MAPS, Cluster, config_map},
+};
+
+async fn start() -> (Cluster, Arc<FaultyStore>) {
+    let cluster = Cluster::start().await;
+    allow(&cluster, &cluster.admin()).await;
+    let store = Arc::new(FaultyStore::new(&cluster.store));
+    let server = ApiServer::on_backend(cluster.options.clone(), store.clone(), &cluster.tasks);
+    let cluster = cluster.served_by(server.unwrap());
+    cluster.server.ready().wait_for(|ready| *ready).await.unwrap();
+    (cluster, store)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flood_of_deletions_is_refused_while_controllers_wait_for_the_store() {
+    let (cluster, store) = start().await;
+    let admin = cluster.admin();
+    let controller = cluster.component("system:kube-controller-manager");
+
+    store.holds_config_maps.send_replace(true);
+    let objects = Vec::from_iter((0..20).map(|number| config_map(&format!("own-{number}"))));
+    let own_work = join_all(objects.iter().map(|object| controller.create(CONFIG_MAPS, object)));
+    let flooding = async {
+        for _ in 0..4 {
+            sleep(Duration::from_millis(600)).await;
+            assert_eq!(admin.delete("/api/v1/namespaces/default/pods/none").await.code, 404);
+        }
+        let deletion = async |_| {
+            let response = admin.delete("/api/v1/namespaces/default/pods/none").await;
+            if response.code == 429 { Ok(response) } else { Err(response.code) }
+        };
+        let deletions = (0..100).map(|number| deletion(number).boxed_local());
+        let (refused, _) = futures::future::select_ok(deletions).await.unwrap();
+        assert!(refused.refusal().contains("the cluster is overloaded"));
+        assert_eq!(admin.get(CONFIG_MAPS).await.ok()["items"], json!([]));
+        store.holds_config_maps.send_replace(false);
+    };
+    let (created, ()) = tokio::join!(own_work, flooding);
+    assert!(created.iter().all(|response| response.code == 201));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_is_dropped_when_its_client_has_gone() {
+    let (cluster, store) = start().await;
+    cluster.admin().create(CONFIG_MAPS, &config_map("kept")).await.ok();
+    let address = cluster.listen().await;
+    let request = CertificateRequest::client("admin", Some("system:masters"));
+    let identity = cluster.authority.issue(&request).unwrap();
+    let roots = Roots { pem: cluster.authority.certificate_pem.clone() };
+    let config = tls::client_config(&roots, Some(&identity), &[b"h2"]).unwrap();
+    let stream = TcpStream::connect(address).await.unwrap();
+    let stream = TlsConnector::from(Arc::new(config)).connect(address.ip().into(), stream).await;
+    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream.unwrap()));
+    let (mut sender, connection) = handshake.await.unwrap();
+    cluster.tasks.spawn_infallible(TaskKind::logged("test connection"), connection.map(drop));
+
+    store.holds_config_maps.send_replace(true);
+    let request = Request::delete(format!("https://{address}{CONFIG_MAPS}/kept"));
+    let response = sender.send_request(request.body(String::new()).unwrap());
+    while store.holds_config_maps.is_closed() {
+        sleep(Duration::from_millis(10)).await;
+    }
+    drop(response);
+    store.holds_config_maps.closed().await;
+    store.holds_config_maps.send_replace(false);
+    cluster.admin().get(&format!("{CONFIG_MAPS}/kept")).await.ok();
+    drop(sender);
+    cluster.stop().await;
+}
