@@ -25,7 +25,7 @@ pub struct IdleArgs {
     /// Another binary, measured at the same time
     #[arg(long, value_name = "FILE")]
     pub peer: Option<PathBuf>,
-    /// How long to measure; the writes of an idle cluster repeat every ten minutes
+    /// How long to measure; each write of an idle cluster recurs within ten minutes
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u32).range(1..))]
     pub seconds: u32,
 }

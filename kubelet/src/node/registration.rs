@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use kontiki_api::Object;
@@ -42,6 +42,7 @@ pub async fn sync_periodically(context: Arc<Context>, nodes: Store<Node>) {
         context,
         nodes,
         last_written: None,
+        status_lifetime: status::random_lifetime(),
         runtime_status: StatusReader::default(),
         had_runtime: false,
         has_applied_settings: false,
@@ -95,6 +96,7 @@ struct NodeStatusUpdater {
     nodes: Store<Node>,
     /// The result of the last write, which may be newer than the copy in the store.
     last_written: Option<Node>,
+    status_lifetime: SignedDuration,
     runtime_status: StatusReader,
     /// Whether containerd had started at the last update.
     had_runtime: bool,
@@ -164,7 +166,7 @@ impl NodeStatusUpdater {
                 context.node.client.patch::<Node>(&ObjectKey::from_object(&node), patch).await?;
             self.last_written = Some(written.object);
         }
-        if status::needs_update(&old, &status, now) {
+        if status::needs_update(&old, &status, self.status_lifetime, now) {
             if is_ready(&old) != ready {
                 self.record_ready_event(&node, ready);
             }
@@ -177,6 +179,7 @@ impl NodeStatusUpdater {
                 Err(error) if error.is_not_found() => self.last_written = None,
                 Err(error) => return Err(error),
             }
+            self.status_lifetime = status::random_lifetime();
         }
         Ok(ready)
     }

@@ -27,7 +27,7 @@ use crate::{
     runtime::import::architecture,
 };
 
-/// An unchanged status is written again after this long (`nodeStatusReportFrequency`).
+/// An unchanged status is written again after this long on average (`nodeStatusReportFrequency`).
 const REPORT_FREQUENCY: SignedDuration = SignedDuration::from_mins(5);
 /// Limit of images in a node's status (`nodeStatusMaxImages`).
 const IMAGES_MAX: usize = 50;
@@ -101,13 +101,21 @@ fn images(images: &[cri::Image]) -> Vec<ContainerImage> {
         .collect()
 }
 
+/// Draws the time after which an unchanged status is written again. It varies as widely as in
+/// Kubernetes, so that nodes that have started together do not write together.
+pub fn random_lifetime() -> SignedDuration {
+    REPORT_FREQUENCY.mul_f64(rand::random_range(0.5..1.5))
+}
+
 /// Whether the API server's copy of the status has to be updated.
-pub fn needs_update(old: &NodeStatus, new: &NodeStatus, now: Timestamp) -> bool {
+pub fn needs_update(
+    old: &NodeStatus,
+    new: &NodeStatus,
+    lifetime: SignedDuration,
+    now: Timestamp,
+) -> bool {
     let stale = old.conditions.iter().flatten().filter(|c| c.type_ == "Ready").all(|ready| {
-        ready
-            .last_heartbeat_time
-            .as_ref()
-            .is_none_or(|beat| now.duration_since(beat.0) >= REPORT_FREQUENCY)
+        ready.last_heartbeat_time.as_ref().is_none_or(|beat| now.duration_since(beat.0) >= lifetime)
     });
     stale || comparable(old, new) != comparable(new, new)
 }

@@ -217,13 +217,19 @@ mod tests {
             ..NodeStatus::default()
         };
         let first = status(&runtime(false), &NodeStatus::default(), now);
-        assert!(needs_update(&NodeStatus::default(), &first, now));
+        let lifetime = SignedDuration::from_secs(300);
+        assert!(needs_update(&NodeStatus::default(), &first, lifetime, now));
         let later = now + SignedDuration::from_secs(10);
         let second = status(&runtime(false), &first, later);
-        assert!(!needs_update(&first, &second, later));
+        assert!(!needs_update(&first, &second, lifetime, later));
         let third = status(&runtime(true), &first, later);
-        assert!(needs_update(&first, &third, later));
-        let much_later = now + SignedDuration::from_secs(300);
-        assert!(needs_update(&first, &status(&runtime(false), &first, much_later), much_later));
+        assert!(needs_update(&first, &third, lifetime, later));
+        let much_later = now + lifetime;
+        assert!(needs_update(
+            &first,
+            &status(&runtime(false), &first, much_later),
+            lifetime,
+            much_later
+        ));
     }
 }

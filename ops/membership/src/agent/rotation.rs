@@ -81,10 +81,12 @@ pub(super) async fn report(client: &Client, node: &str, mut reports: watch::Rece
             Some(error) => tracing::debug!("the node's certificates are not reported: {error}"),
             None => backoff.reset(),
         }
+        // Nodes that have started together must not report together.
+        let interval = rand::random_range(REPORT_INTERVAL / 2..REPORT_INTERVAL);
         tokio::select! { biased;
             changed = reports.changed() => if changed.is_err() { return },
             () = backoff.wait(), if failed.is_some() => {}
-            () = tokio::time::sleep(REPORT_INTERVAL) => {}
+            () = tokio::time::sleep(interval) => {}
         }
     }
 }
