@@ -46,6 +46,17 @@ pub struct QueryResults {
 /// for its writes, so on a busy server a small pool would fall ever further behind.
 pub(crate) const POD_CHURN_WORKERS: usize = 32;
 
+/// How soon a key is planned after a change. Each plan covers all earlier changes too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Urgency {
+    /// The key never waits for other keys, as long as a worker is free.
+    Urgent,
+    /// The key waits for some seconds if the controller's writes do not keep up.
+    Ordinary,
+    /// The change is bookkeeping, so the key first waits a moment for a further one.
+    Minor,
+}
+
 /// One control loop.
 pub trait Controller: Send + Sync + 'static {
     /// Its name, as `--controllers` takes it.
@@ -70,6 +81,11 @@ pub trait Controller: Send + Sync + 'static {
     /// cluster; see [`kontiki_client::ClusterSize::batch_interval`].
     fn batch_period(&self, _pause: Duration) -> Duration {
         Duration::ZERO
+    }
+
+    /// Returns how soon a key that [`Controller::wake`] has added is planned.
+    fn urgency(&self, _cache: &ClusterCache, _change: &Change<'_>, _key: &Key) -> Urgency {
+        Urgency::Urgent
     }
 
     /// Adds the keys that a change concerns. The cache already shows the change.

@@ -22,10 +22,10 @@ pub(crate) use self::mirror::EndpointSliceMirroring;
 use crate::{
     action::{Action, Context, Plan, Target},
     cluster_cache::{Change, ClusterCache, Endpoints, Key, Kind},
-    controller::{Controller, Keys},
+    controller::{Controller, Keys, Urgency},
     endpointslice::{
         HEADLESS, address_types, endpoint, is_headless, ports, selected, selector_of, unreachable,
-        wake_by_pod,
+        urgency, wake_by_pod,
     },
     pods,
 };
@@ -58,6 +58,10 @@ impl Controller for EndpointsController {
 
     fn event_source(&self) -> &'static str {
         "endpoint-controller"
+    }
+
+    fn urgency(&self, cache: &ClusterCache, change: &Change<'_>, key: &Key) -> Urgency {
+        urgency::of(cache, change, key)
     }
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {

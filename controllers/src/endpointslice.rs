@@ -8,6 +8,7 @@ mod hints;
 pub(crate) mod pack;
 pub(crate) mod ports;
 pub(crate) mod unreachable;
+pub(crate) mod urgency;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,7 +24,7 @@ use kontiki_api::{Object, selector::labels};
 use crate::{
     action::{Action, Context, Plan, Target, controller_reference},
     cluster_cache::{CachedPod, Change, ClusterCache, Delta, Key, Kind},
-    controller::{Controller, Keys},
+    controller::{Controller, Keys, Urgency},
     pods,
 };
 
@@ -55,6 +56,10 @@ impl Controller for EndpointSliceController {
 
     fn queue_name(&self) -> &'static str {
         "endpoint_slice"
+    }
+
+    fn urgency(&self, cache: &ClusterCache, change: &Change<'_>, key: &Key) -> Urgency {
+        urgency::of(cache, change, key)
     }
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {

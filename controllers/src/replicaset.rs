@@ -12,6 +12,7 @@ mod replicated;
 mod replicationcontroller;
 mod status;
 pub(crate) mod surge;
+mod urgency;
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ use crate::{
         controller_reference,
     },
     cluster_cache::{CachedPod, Change, ClusterCache, Key},
-    controller::{Controller, Keys},
+    controller::{Controller, Keys, Urgency},
     pods,
 };
 
@@ -55,6 +56,10 @@ impl Controller for ReplicaSetController {
 
     fn queue_name(&self) -> &'static str {
         "replicaset"
+    }
+
+    fn urgency(&self, _: &ClusterCache, change: &Change<'_>, _: &Key) -> Urgency {
+        urgency::of(change)
     }
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {

@@ -1,11 +1,13 @@
 //! Runs the controllers: informers, queues, workers, execution of plans, metrics.
 
 pub(crate) mod custom_informers;
+mod deadlines;
 pub(crate) mod execute;
 pub(crate) mod findings;
 pub(crate) mod history;
 pub(crate) mod informers;
 pub(crate) mod metrics;
+mod postponed;
 mod query;
 pub(crate) mod queue;
 pub(crate) mod verdicts;

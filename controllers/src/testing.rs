@@ -8,7 +8,10 @@ mod fake;
 mod parse;
 mod volumes;
 
-use std::{sync::LazyLock, time::Duration};
+use std::{
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use expect_test::Expect;
 use jiff::Timestamp;
@@ -19,7 +22,7 @@ pub(crate) use self::fake::Fake;
 pub(crate) use self::parse::age;
 use crate::{
     action::{Action, Context, Plan, Write},
-    cluster_cache::{ClusterCache, Key, Moment},
+    cluster_cache::{CachedPod, ClusterCache, Key, Moment},
     documents::Responses,
     live_owners::LiveOwners,
 };
@@ -64,6 +67,11 @@ pub(crate) fn context_at(moment: Moment) -> Context<'static> {
 /// Parses a cache.
 pub(crate) fn cache(text: &str) -> ClusterCache {
     Fake::new(text).cache
+}
+
+/// Returns a pod with the attributes of a line of [`cache`].
+pub(crate) fn cached_pod(attributes: &str) -> Arc<CachedPod> {
+    cache(&format!("pod a {attributes}")).pods.get(&key("a")).expect("it was added").clone()
 }
 
 /// A key in the namespace `default`.

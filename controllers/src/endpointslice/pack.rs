@@ -129,7 +129,10 @@ fn write<'a>(
         if !empty && !same_ports(observed.ports.as_deref().unwrap_or_default(), &group.ports) {
             updated.ports = desired.ports;
         }
-        actions.extend(Action::update(observed, &updated));
+        // Comparing costs far less than looking for a patch, and most slices are unchanged.
+        if updated != *observed {
+            actions.extend(Action::update(observed, &updated));
+        }
     }
 }
 

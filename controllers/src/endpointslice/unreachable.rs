@@ -48,7 +48,7 @@ pub(crate) fn excluded<'a>(
     lost.into_iter().filter(|pod| port_names(pod).is_subset(&served)).map(Object::name).collect()
 }
 
-fn is_lost(cache: &ClusterCache, pod: &CachedPod) -> bool {
+pub(super) fn is_lost(cache: &ClusterCache, pod: &CachedPod) -> bool {
     let Some(name) = pod.bound_node() else { return false };
     // A missing Node counts as lost, so that deleting a lost Node does not put its pods back into
     // the endpoints.

@@ -17,7 +17,7 @@ use crate::{
         Cached, Change, ClusterCache, Delta, Kind, KindVisitor, Moment, Observed,
         PartialObjectMetadata, changes,
     },
-    controller::Keys,
+    controller::{Keys, Urgency},
 };
 
 /// The informers' stores by kind.
@@ -126,15 +126,16 @@ pub(super) fn wake(loops: &[Arc<ControllerLoop>], cache: &ClusterCache, change: 
     if cache.leading_since.is_none() {
         return;
     }
-    let nodes = if matches!(change, Change::Pod(_)) { cache.nodes.len() } else { 0 };
     for controller_loop in loops {
+        let ControllerLoop { controller, queue, .. } = &**controller_loop;
         let mut keys = Keys::new();
-        controller_loop.controller.wake(cache, change, &mut keys);
-        if !keys.is_empty() {
-            controller_loop.queue.add_batched(
-                keys,
-                controller_loop.controller.batch_period(ClusterSize::batch_interval_for(nodes)),
-            );
+        controller.wake(cache, change, &mut keys);
+        for key in keys {
+            let urgency = controller.urgency(cache, change, &key);
+            let is_batched = urgency != Urgency::Urgent || matches!(change, Change::Pod(_));
+            let nodes = if is_batched { cache.nodes.len() } else { 0 };
+            let period = controller.batch_period(ClusterSize::batch_interval_for(nodes));
+            queue.add_change(key, urgency, period);
         }
     }
 }

@@ -5,7 +5,7 @@
 //! afterwards. Rechecks and back-off are timers in the same queue.
 
 use std::{
-    collections::{BTreeSet, HashMap, HashSet, VecDeque},
+    collections::{HashMap, HashSet, VecDeque},
     time::Duration,
 };
 
@@ -13,13 +13,15 @@ use kontiki_base::backoff::Backoff;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::Instant};
 
-use super::metrics::QueueMetrics;
-use crate::cluster_cache::Key;
+use super::{deadlines::Deadlines, metrics::QueueMetrics, postponed::Postponed};
+use crate::{cluster_cache::Key, controller::Urgency};
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(5);
 const BACKOFF_LIMIT: Duration = Duration::from_secs(60);
 /// The shortest useful batch interval. No further change would arrive in less time.
 const BATCH_PERIOD_MIN: Duration = Duration::from_millis(5);
+/// How long a minor change waits for one that it can be written with.
+const MINOR_WAIT: Duration = Duration::from_secs(1);
 
 /// When a key is due again after an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,13 +48,11 @@ struct State {
     added: HashMap<Key, Instant>,
     working: HashSet<Key>,
     dirty: HashSet<Key>,
-    timers: BTreeSet<(Instant, Key)>,
-    timer_of: HashMap<Key, Instant>,
+    timers: Deadlines,
     backoff: HashMap<Key, Backoff>,
-    /// Keys that are delayed to batch further changes, by due time. Unlike a timer, an entry is not
-    /// cleared by an attempt.
-    batches: BTreeSet<(Instant, Key)>,
-    batched: HashSet<Key>,
+    /// Keys with urgent changes that wait for the end of their batch period.
+    batches: Deadlines,
+    postponed: Postponed,
 }
 
 impl Queue {
@@ -91,17 +91,22 @@ impl Queue {
         }
     }
 
-    /// Queues keys after `period`, so that one attempt handles all changes within that time.
-    pub(crate) fn add_batched(&self, keys: impl IntoIterator<Item = Key>, period: Duration) {
-        if period < BATCH_PERIOD_MIN {
-            return self.add(keys);
+    /// Queues a key after `period` or later, so that one attempt handles all changes within that time.
+    pub(crate) fn add_change(&self, key: Key, urgency: Urgency, period: Duration) {
+        let period = if period < BATCH_PERIOD_MIN { Duration::ZERO } else { period };
+        if urgency == Urgency::Urgent && period.is_zero() {
+            return self.add([key]);
         }
         let mut state = self.state.lock();
+        if !state.open {
+            return;
+        }
         let first = state.next_due();
-        for key in keys {
-            if state.open && state.batched.insert(key.clone()) {
-                state.batches.insert((Instant::now() + period, key));
-            }
+        let now = Instant::now();
+        match urgency {
+            Urgency::Urgent => state.batches.insert(key, now + period),
+            Urgency::Ordinary => state.postponed.ordinary.insert(key, now + period),
+            Urgency::Minor => state.postponed.minor.insert(key, now + period.max(MINOR_WAIT)),
         }
         if state.next_due() != first {
             self.changed.notify_one();
@@ -117,7 +122,7 @@ impl Queue {
                 state.fire_timers(&self.metrics);
                 if let Some(key) = state.take(&self.metrics) {
                     // Wake another worker for the rest.
-                    if !state.ready.is_empty() || !state.batches.is_empty() {
+                    if !state.ready.is_empty() || state.next_due().is_some() {
                         self.changed.notify_one();
                     }
                     return key;
@@ -142,6 +147,7 @@ impl Queue {
         if !state.open || !state.working.remove(key) {
             return None;
         }
+        state.postponed.end_attempt(key);
         let dirty = state.dirty.remove(key);
         let delay = match next {
             Next::Retry => {
@@ -154,6 +160,7 @@ impl Queue {
                 let delay = backoff.next_exact_delay();
                 // Back off even if the key is dirty: the failed attempt's own writes may be the
                 // cause.
+                state.postponed.remove(key);
                 state.set_timer(key, Some(delay));
                 Some(delay)
             }
@@ -200,42 +207,39 @@ impl State {
         if let Some(added) = self.added.remove(&key) {
             metrics.waited.observe(added.elapsed().as_secs_f64());
         }
-        self.set_timer(&key, None);
+        // The attempt sees all changes that have been queued so far.
+        self.timers.remove(&key);
+        self.batches.remove(&key);
+        self.postponed.remove(&key);
         self.working.insert(key.clone());
         metrics.running.lock().insert(key.clone(), Instant::now());
         Some(key)
     }
 
     fn set_timer(&mut self, key: &Key, delay: Option<Duration>) {
-        if let Some(at) = self.timer_of.remove(key) {
-            self.timers.remove(&(at, key.clone()));
-        }
+        self.timers.remove(key);
         if let Some(delay) = delay {
-            let at = Instant::now() + delay;
-            self.timers.insert((at, key.clone()));
-            self.timer_of.insert(key.clone(), at);
+            self.timers.insert(key.clone(), Instant::now() + delay);
         }
     }
 
     fn next_due(&self) -> Option<Instant> {
-        self.timers.first().into_iter().chain(self.batches.first()).map(|(at, _)| *at).min()
+        [self.timers.first(), self.batches.first(), self.postponed.next_due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn fire_timers(&mut self, metrics: &QueueMetrics) {
         let now = Instant::now();
-        while self.batches.first().is_some_and(|(at, _)| *at <= now)
-            && let Some((_, key)) = self.batches.pop_first()
-        {
-            self.batched.remove(&key);
+        while let Some((_, key)) = self.batches.pop_due(now).or_else(|| self.timers.pop_due(now)) {
             self.add(key, metrics);
         }
-        while let Some((at, key)) = self.timers.first().cloned() {
-            if at > now {
-                break;
+        while let Some((due, key)) = self.postponed.pop(now, |key| self.working.contains(key)) {
+            if self.add(key.clone(), metrics) {
+                // The metrics show this wait too.
+                self.added.insert(key, due);
             }
-            self.timers.pop_first();
-            self.timer_of.remove(&key);
-            self.add(key, metrics);
         }
     }
 }
@@ -245,6 +249,7 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
+    use crate::runtime::postponed::{COUNTED_MAX, WAIT_MAX};
 
     fn key(name: &str) -> Key {
         Key::new("", name)
@@ -270,13 +275,65 @@ mod tests {
         queue.add([key("a")]);
         queue.next().await;
         let start = Instant::now();
-        queue.add_batched([key("a")], period);
+        queue.add_change(key("a"), Urgency::Urgent, period);
         queue.done(&key("a"), Next::Recheck(None), Duration::ZERO);
         tokio::time::sleep(period / 2).await;
-        queue.add_batched([key("a")], period);
+        queue.add_change(key("a"), Urgency::Urgent, period);
         assert_eq!((queue.next().await, start.elapsed()), (key("a"), period));
         queue.done(&key("a"), Next::Recheck(None), Duration::ZERO);
         assert!(tokio::time::timeout(period * 2, queue.next()).await.is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_minor_change_is_handled_with_the_next_one_or_after_its_wait() {
+        let queue = Queue::new("test");
+        queue.open();
+        for (next, wait) in [
+            (Urgency::Urgent, Duration::ZERO),
+            (Urgency::Ordinary, Duration::ZERO),
+            (Urgency::Minor, MINOR_WAIT),
+        ] {
+            let start = Instant::now();
+            queue.add_change(key("a"), Urgency::Minor, Duration::ZERO);
+            queue.add_change(key("a"), next, Duration::ZERO);
+            assert_eq!((queue.next().await, start.elapsed()), (key("a"), wait));
+            queue.done(&key("a"), Next::Recheck(None), Duration::ZERO);
+            assert!(tokio::time::timeout(WAIT_MAX, queue.next()).await.is_err());
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_attempts_postpone_only_what_is_not_urgent_and_not_for_ever() {
+        let queue = Queue::new("test");
+        queue.open();
+        let start = Instant::now();
+        queue.add_change(key("A minor one"), Urgency::Minor, Duration::ZERO);
+        for name in 'a'..='z' {
+            queue.add_change(key(&name.to_string()), Urgency::Ordinary, Duration::ZERO);
+        }
+        assert_eq!([queue.next().await, queue.next().await], [key("a"), key("b")]);
+        queue.add_change(key("urgent"), Urgency::Urgent, Duration::ZERO);
+        assert_eq!(queue.next().await, key("urgent"));
+        queue.done(&key("a"), Next::Recheck(None), Duration::ZERO);
+        assert_eq!((queue.next().await, start.elapsed()), (key("c"), Duration::ZERO));
+        assert_eq!((queue.next().await, start.elapsed()), (key("d"), COUNTED_MAX));
+        while queue.next().await != key("z") {}
+        assert_eq!(start.elapsed(), WAIT_MAX);
+        assert_eq!(queue.next().await, key("A minor one"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn changes_of_keys_that_are_worked_on_delay_no_others() {
+        let queue = Queue::new("test");
+        queue.open();
+        let start = Instant::now();
+        queue.add([key("a"), key("b")]);
+        for name in [queue.next().await, queue.next().await, key("c")] {
+            queue.add_change(name, Urgency::Ordinary, Duration::ZERO);
+        }
+        assert_eq!(queue.next().await, key("c"));
+        queue.done(&key("a"), Next::Recheck(None), Duration::ZERO);
+        assert_eq!((queue.next().await, start.elapsed()), (key("a"), Duration::ZERO));
     }
 
     #[tokio::test]
@@ -288,6 +345,7 @@ mod tests {
         for _ in 0..4 {
             assert_eq!(queue.next().await, key("a"));
             queue.add([key("a")]);
+            queue.add_change(key("a"), Urgency::Ordinary, Duration::ZERO);
             queue.done(&key("a"), Next::Retry, Duration::ZERO);
         }
         assert_eq!(queue.next().await, key("a"));
