@@ -6,6 +6,7 @@
 
 mod leader;
 mod pace;
+mod places;
 mod turns;
 pub(crate) mod work;
 
@@ -15,13 +16,10 @@ use bytes::Bytes;
 use kontiki_api::Status;
 use parking_lot::Mutex;
 use prometheus::{IntCounterVec, register_int_counter_vec};
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 pub(crate) use self::leader::share;
-use self::{leader::LeaderDelay, turns::Turns, work::Work};
+use self::{leader::LeaderDelay, places::Places, turns::Turns, work::Work};
 use crate::{backlog::Backlog, shared_seat::SharedSeat};
 
 /// The delay from which Events give way.
@@ -36,8 +34,6 @@ const BINDING_WAIT_MAX: Duration = Duration::from_secs(10);
 const EVENT_WAIT_MAX: Duration = Duration::from_secs(3);
 /// How often a waiting request looks at the delay.
 const RECHECK: Duration = Duration::from_secs(1);
-/// Waiting requests of each kind. Further ones are refused at once, which bounds their memory.
-const WAITING_MAX: usize = 2_000;
 
 static HELD: LazyLock<IntCounterVec> = LazyLock::new(|| {
     register_int_counter_vec!(
@@ -53,7 +49,7 @@ pub(crate) struct Overload {
     components: Backlog,
     leader: LeaderDelay,
     turns: Turns,
-    waiting_events: Semaphore,
+    waiting_events: Places<()>,
     event_refused: Mutex<Option<Instant>>,
 }
 
@@ -64,7 +60,7 @@ impl Overload {
             components: Backlog::new(),
             leader: LeaderDelay::default(),
             turns: Turns::new(),
-            waiting_events: Semaphore::new(WAITING_MAX),
+            waiting_events: Places::new(),
             event_refused: Mutex::default(),
         }
     }
@@ -73,7 +69,7 @@ impl Overload {
     /// its `seat` exists.
     pub(crate) fn enter(&self, work: Work, seat: &SharedSeat) -> bool {
         match work {
-            Work::Event => return self.delay() < BUSY,
+            Work::Event => return self.takes_events(),
             Work::PodChange => return self.turns.passes_freely(self.delay()),
             Work::Binding if self.nodes.delay() >= SWAMPED => return false,
             Work::Binding | Work::OfComponent => seat.hold_entry(self.components.enter()),
@@ -95,13 +91,15 @@ impl Overload {
                 comes_true(BINDING_WAIT_MAX, || self.nodes.delay() < SWAMPED).await;
                 ("binding", true)
             }
-            Work::Event => {
-                let is_served = match self.waiting_events.try_acquire() {
-                    Ok(_place) => self.hold_event(&body.await?).await,
-                    Err(_) => false,
-                };
-                ("event", is_served)
-            }
+            Work::Event => match self.waiting_events.take(user) {
+                Some(_place) => {
+                    if is_warning(&body.await?) {
+                        return Ok(());
+                    }
+                    ("event", self.hold_event().await)
+                }
+                None => ("event", false),
+            },
             Work::PodChange => ("pod-change", self.turns.wait(user, body, || self.delay()).await?),
         };
         HELD.with_label_values(&[label, if is_served { "served" } else { "refused" }]).inc();
@@ -111,15 +109,21 @@ impl Overload {
         if is_served { Ok(()) } else { Err(Status::too_many_requests(message, 0)) }
     }
 
-    async fn hold_event(&self, body: &[u8]) -> bool {
-        // The type is plain text in all encodings, and decoding would cost what is to be saved.
-        const WARNING: &[u8] = b"Warning";
-        if body.windows(WARNING.len()).any(|word| word == WARNING) {
-            return true;
-        }
+    /// Once Events are shed, they return only when pacing ends. Otherwise they would fill each dip of
+    /// the delay, and keep the cluster from catching up.
+    fn takes_events(&self) -> bool {
+        let delay = self.delay();
+        let is_paced = self.turns.are_needed(delay);
+        delay < BUSY && !(is_paced && self.sheds_events())
+    }
+
+    fn sheds_events(&self) -> bool {
+        self.event_refused.lock().is_some_and(|at| at.elapsed() < EVENT_WAIT_MAX)
+    }
+
+    async fn hold_event(&self) -> bool {
         // Recorders write one Event at a time, so under lasting overload a wait would hold up warnings.
-        let lasts = self.event_refused.lock().is_some_and(|at| at.elapsed() < EVENT_WAIT_MAX);
-        if !lasts && comes_true(EVENT_WAIT_MAX, || self.delay() < BUSY).await {
+        if !self.sheds_events() && comes_true(EVENT_WAIT_MAX, || self.delay() < BUSY).await {
             return true;
         }
         *self.event_refused.lock() = Some(Instant::now());
@@ -134,6 +138,12 @@ impl Overload {
     fn delay(&self) -> Duration {
         self.own_delay().max(self.leader.get())
     }
+}
+
+/// An Event's type is plain text in all encodings, and decoding would cost what is to be saved.
+fn is_warning(event: &[u8]) -> bool {
+    const WARNING: &[u8] = b"Warning";
+    event.windows(WARNING.len()).any(|word| word == WARNING)
 }
 
 /// Returns whether a condition holds within `limit`.

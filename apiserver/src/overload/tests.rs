@@ -3,7 +3,11 @@ use kontiki_access::request_info::RequestInfo;
 use kontiki_api::user::{MASTERS, NODES, UserInfo};
 use kontiki_base::query::Query;
 
-use super::{pace::Pace, turns::MODEST, *};
+use super::{
+    pace::Pace,
+    places::{MODEST, WAITING_MAX},
+    *,
+};
 use crate::backlog::{Entry, PERIOD, STRAGGLERS};
 
 /// Returns requests that have stood in the backlog for some seconds.
@@ -77,7 +81,7 @@ async fn only_the_user_who_floods_is_refused() {
         changes("modest", MODEST),
         changes("lone", 1)
     );
-    assert!(flood.iter().filter(|wait| wait.is_ok()).count() < 2 * MODEST);
+    assert!(flood.iter().all(|wait| matches!(wait, Ok(0..=5) | Err(0..=5))));
     assert!(modest.iter().all(Result::is_ok), "{modest:?}");
     assert!(matches!(lone[..], [Ok(0..=2)]), "{lone:?}");
 }
@@ -106,11 +110,19 @@ async fn bindings_wait_only_for_nodes_and_not_for_ever() {
 async fn a_busy_server_writes_only_the_events_that_warn() {
     let overload = Overload::new();
     let entries = congest(&overload.nodes, 20).await;
+    let endless = |_| Box::pin(overload.hold(Work::Event, "slow", std::future::pending()));
+    let mut flood = Vec::from_iter((0..WAITING_MAX).map(endless));
+    flood.retain_mut(|request| request.now_or_never().is_none());
+    assert_eq!(flood.len(), WAITING_MAX / 2);
     let warning = async { Ok(Bytes::from(r#"{"type":"Warning"}"#)) };
     assert!(overload.hold(Work::Event, "", warning).now_or_never().unwrap().is_ok());
     assert_eq!(wait_of(&overload, Work::Event, "").await, Err(3));
     assert_eq!(wait_of(&overload, Work::Event, "").await, Err(0));
     drop(entries);
+    for _ in 0..10 {
+        assert_eq!(wait_of(&overload, Work::Event, "").await, Err(0));
+        sleep(Duration::from_secs(1)).await;
+    }
     assert_eq!(wait_of(&overload, Work::Event, "").await, Ok(0));
 }
 

@@ -1,23 +1,13 @@
 //! Shares the accepted changes of pods equally among users.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Weak},
-    time::Duration,
-};
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::{BUSY, RECHECK, WAITING_MAX, pace::Pace};
+use super::{BUSY, RECHECK, pace::Pace, places::Places};
 
-/// A user with at most this many waiting requests is only slowed down.
-pub(super) const MODEST: usize = 32;
-/// A busy server refuses the requests of other users after this time, so that little is left when a
-/// flood ends.
+/// A busy server refuses the requests of a flood after this time, so that little is left when it ends.
 const FLOOD_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A refusal after this time comes before the request's timeout, which leaves its outcome unknown.
 const WAIT_MAX: Duration = Duration::from_secs(45);
@@ -29,20 +19,17 @@ type Queue = tokio::sync::Mutex<()>;
 
 pub(super) struct Turns {
     pace: Mutex<Pace>,
-    /// Each waiting request holds a reference to its user's queue.
-    by_user: Mutex<HashMap<String, Weak<Queue>>>,
+    places: Places<Queue>,
     /// The first request of each user waits here.
     firsts: Queue,
-    waiting: Semaphore,
 }
 
 impl Turns {
     pub(super) fn new() -> Turns {
         Turns {
             pace: Mutex::new(Pace::new(Instant::now())),
-            by_user: Mutex::default(),
+            places: Places::new(),
             firsts: Queue::default(),
-            waiting: Semaphore::new(WAITING_MAX),
         }
     }
 
@@ -53,6 +40,10 @@ impl Turns {
         !pace.applies(delay, now) && pace.take_turn(delay, now).is_ok()
     }
 
+    pub(super) fn are_needed(&self, delay: Duration) -> bool {
+        self.pace.lock().applies(delay, Instant::now())
+    }
+
     /// Receives a request's body and waits for a turn. Returns `false` if the request is refused.
     pub(super) async fn wait<T, E>(
         &self,
@@ -60,15 +51,10 @@ impl Turns {
         body: impl Future<Output = Result<T, E>>,
         delay: impl Fn() -> Duration,
     ) -> Result<bool, E> {
-        let queue = self.queue_of(user);
-        // One user must not take all places.
-        if Arc::strong_count(&queue) > self.waiting.available_permits().max(MODEST) {
-            return Ok(false);
-        }
-        let Ok(_place) = self.waiting.try_acquire() else { return Ok(false) };
+        let Some(place) = self.places.take(user) else { return Ok(false) };
         body.await?;
         let turn = async {
-            let _first_of_user = queue.lock().await;
+            let _first_of_user = place.of_user().lock().await;
             let _first_of_all = self.firsts.lock().await;
             while let Err(wait) = self.take_turn(delay()) {
                 sleep(wait.max(SLEEP_MIN)).await;
@@ -76,7 +62,7 @@ impl Turns {
         };
         let floods = async {
             sleep(FLOOD_WAIT_MAX).await;
-            while Arc::strong_count(&queue) <= MODEST || delay() < BUSY {
+            while !place.is_part_of_flood() || delay() < BUSY {
                 sleep(RECHECK).await;
             }
         };
@@ -88,15 +74,5 @@ impl Turns {
 
     fn take_turn(&self, delay: Duration) -> Result<(), Duration> {
         self.pace.lock().take_turn(delay, Instant::now())
-    }
-
-    fn queue_of(&self, user: &str) -> Arc<Queue> {
-        let mut by_user = self.by_user.lock();
-        by_user.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
-            by_user.retain(|_, queue| queue.strong_count() > 0);
-            let queue = Arc::default();
-            by_user.insert(user.to_owned(), Arc::downgrade(&queue));
-            queue
-        })
     }
 }

@@ -1,0 +1,73 @@
+//! Bounds the number of waiting requests, and with it their memory.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+pub(super) const WAITING_MAX: usize = 2_000;
+/// A user with at most this many waiting requests does not flood the server.
+pub(super) const MODEST: usize = 32;
+
+/// The waiting requests of a user share one `T`.
+pub(super) struct Places<T> {
+    free: Semaphore,
+    by_user: Mutex<HashMap<String, Weak<User<T>>>>,
+}
+
+#[derive(Default)]
+struct User<T> {
+    shared: T,
+    /// How often a request has come while [`MODEST`] or more were waiting.
+    excesses: AtomicU64,
+}
+
+pub(super) struct Place<'a, T> {
+    user: Arc<User<T>>,
+    earlier_excesses: u64,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl<T> Place<'_, T> {
+    pub(super) fn of_user(&self) -> &T {
+        &self.user.shared
+    }
+
+    /// A request stays part of a flood when others have left. Otherwise the last ones would keep a
+    /// slow cluster overloaded long after its end.
+    pub(super) fn is_part_of_flood(&self) -> bool {
+        self.user.excesses.load(Relaxed) > self.earlier_excesses
+    }
+}
+
+impl<T: Default> Places<T> {
+    pub(super) fn new() -> Places<T> {
+        Places { free: Semaphore::new(WAITING_MAX), by_user: Mutex::default() }
+    }
+
+    /// Returns `None` if there is no place. A flood gets half of those that others have left.
+    pub(super) fn take(&self, user: &str) -> Option<Place<'_, T>> {
+        let permit = self.free.try_acquire().ok()?;
+        let user = self.user(user);
+        let waiting = Arc::strong_count(&user);
+        let earlier_excesses = user.excesses.fetch_add((waiting > MODEST).into(), Relaxed);
+        let place = Place { user, earlier_excesses, _permit: permit };
+        (waiting <= self.free.available_permits().max(MODEST)).then_some(place)
+    }
+
+    fn user(&self, user: &str) -> Arc<User<T>> {
+        let mut by_user = self.by_user.lock();
+        by_user.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
+            by_user.retain(|_, shared| shared.strong_count() > 0);
+            let shared = Arc::default();
+            by_user.insert(user.to_owned(), Arc::downgrade(&shared));
+            shared
+        })
+    }
+}
