@@ -47,6 +47,7 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "member-replaced",
     "mixed-faults",
     "mixed-releases",
+    "mixed-rollouts",
     "no-faults",
     "node-faults",
     "node-resources",
