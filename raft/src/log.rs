@@ -19,6 +19,7 @@ mod preallocation;
 mod rocks;
 mod sync_mark;
 mod tail;
+mod vote_sync;
 
 use std::{
     fmt::Debug,
@@ -49,6 +50,7 @@ use self::{
     log_size::LogSize,
     rocks::RocksLog,
     tail::Tail,
+    vote_sync::VoteSync,
 };
 use crate::{
     codec,
@@ -57,6 +59,7 @@ use crate::{
     memory, metrics,
     mutations::Mutation,
     raft_types::{Entry, LogId, TypeConfig, Vote},
+    runtime::block_in_place,
 };
 
 const VOTE: MetaKey<Vote> = MetaKey::new("vote");
@@ -87,6 +90,7 @@ struct Shared {
     durable: Durable,
     flusher: Flusher,
     latencies: Arc<FsyncLatencies>,
+    vote_sync: VoteSync,
     alarm: CorruptionSignal,
 }
 
@@ -110,6 +114,7 @@ impl LogStore {
             durable,
             flusher,
             latencies,
+            vote_sync: VoteSync::default(),
             alarm,
         };
         let log = LogStore { shared: Arc::new(shared), on_append: None };
@@ -153,6 +158,11 @@ impl LogStore {
     /// The durations of fsyncs.
     pub(crate) fn fsync_latencies(&self) -> &FsyncLatencies {
         &self.shared.latencies
+    }
+
+    /// Returns whether the election of the last vote may still be waiting for disks.
+    pub(crate) fn is_election_under_way(&self) -> bool {
+        self.shared.vote_sync.is_election_under_way()
     }
 
     /// The index of the last purged entry.
@@ -309,7 +319,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         pass(Step::VoteWrite)?;
         self.write_meta(VOTE, vote)?;
-        flusher::timed_sync(&*self.shared.disk, &self.shared.latencies)?;
+        let sync = || flusher::timed_sync(&*self.shared.disk, &self.shared.latencies);
+        // The task that holds further elections back has to run meanwhile.
+        block_in_place(|| self.shared.vote_sync.measure(sync))?;
         pass(Step::VoteWritten)
     }
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     command::{Proposal, Reply},
-    runtime::AsyncRuntime,
+    runtime::RaftRuntime,
     types::{Member, MemberId, WITNESS_PREFIX},
 };
 
@@ -24,7 +24,7 @@ pub(crate) struct MemberNode {
 
 openraft::declare_raft_types!(
     /// The configuration of openraft.
-    pub(crate) TypeConfig: D = Proposal, R = Reply, Node = MemberNode, AsyncRuntime = AsyncRuntime,
+    pub(crate) TypeConfig: D = Proposal, R = Reply, Node = MemberNode, AsyncRuntime = RaftRuntime,
 );
 
 pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;

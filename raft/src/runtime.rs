@@ -1,5 +1,6 @@
 //! Threads for blocking work, and Raft's async runtime. Simulations replace both.
 
+mod for_openraft;
 mod worker;
 
 use std::{io, sync::LazyLock};
@@ -12,18 +13,16 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-pub(crate) use self::worker::Worker;
+pub(crate) use self::{
+    for_openraft::{CALL_GRACE, RaftRuntime},
+    worker::Worker,
+};
 
 /// The scheduling priority that Raft's threads ask for, so that they run before the API server's.
 const RAFT_NICE: i32 = -10;
 /// The number of threads that prefetch keys. They use the CPU time in which Raft's threads wait.
 pub(crate) const PREFETCH_THREADS: usize = 4;
 const PREFETCH_NICE: i32 = 0;
-
-#[cfg(not(test))]
-pub(crate) type AsyncRuntime = openraft::impls::TokioRuntime;
-#[cfg(test)]
-pub(crate) type AsyncRuntime = crate::sim::SimRuntime;
 
 /// The runtime of the store's callers, if Raft has one of its own.
 pub(crate) struct CallerRuntime(Option<RuntimeMetrics>);

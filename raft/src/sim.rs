@@ -33,8 +33,8 @@ mod world;
 
 use self::runtime::mutation;
 pub(crate) use self::{
-    gate::start_worker,
-    runtime::{SimRuntime, is_mutated, is_running},
+    gate::{Gate, start_worker},
+    runtime::{is_mutated, is_running},
 };
 
 /// A deliberate defect that the checker has to find.

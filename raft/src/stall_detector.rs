@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The longest time for which a constantly stalled member holds elections back, in leader leases.
@@ -30,6 +31,8 @@ pub(crate) struct StallDetector {
     start: Instant,
     /// When a leader was last heard, in milliseconds since `start`.
     leader_heard: AtomicU64,
+    /// The duration and the end of the last stall.
+    last_stall: Mutex<Option<(Duration, Instant)>>,
 }
 
 impl Default for StallDetector {
@@ -39,6 +42,7 @@ impl Default for StallDetector {
             timeout_factor: AtomicU32::new(1),
             start: Instant::now(),
             leader_heard: AtomicU64::new(0),
+            last_stall: Mutex::default(),
         }
     }
 }
@@ -51,6 +55,16 @@ impl StallDetector {
 
     pub(crate) fn set_stalled(&self, stalled: bool) {
         self.stalled.store(stalled, Ordering::Relaxed);
+    }
+
+    pub(crate) fn record_stall(&self, duration: Duration) {
+        *self.last_stall.lock() = Some((duration, Instant::now()));
+    }
+
+    /// Returns how long the last stall took, or zero if it is long ago.
+    pub(crate) fn recent_stall(&self) -> Duration {
+        let stall = self.last_stall.lock().filter(|(_, end)| end.elapsed() < NARROW_AFTER);
+        stall.map_or(Duration::ZERO, |(duration, _)| duration)
     }
 
     /// By how much this member's own stalls widen election timeouts.

@@ -128,6 +128,11 @@ impl AppliedState {
             .send_if_modified(|last| std::mem::replace(last, compact_revision) != compact_revision);
     }
 
+    /// Returns whether anybody waits for compacted history to be deleted.
+    pub(crate) fn is_reclaiming_awaited(&self) -> bool {
+        !self.reclaimed.is_closed()
+    }
+
     /// Follows up to which revision compacted history has been deleted.
     pub(crate) fn watch_reclaimed(&self) -> watch::Receiver<Revision> {
         self.reclaimed.subscribe()

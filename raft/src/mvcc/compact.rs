@@ -9,7 +9,7 @@
 //! The progress is stored with the state and is part of snapshots, so that their receivers continue
 //! from there.
 
-use std::{collections::BTreeSet, io, ops::ControlFlow};
+use std::{collections::BTreeMap, io, ops::ControlFlow};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -103,13 +103,16 @@ pub(crate) fn plan(view: &impl View, changes_max: usize) -> io::Result<Option<Co
     } else {
         let (touched, next) = changed_keys(view, &progress.next, &end, changes_max)?;
         progress.next = next.unwrap_or(end);
-        for key in touched {
-            collect_superseded(view, &key, compact_revision, &mut step)?;
+        for (key, was_deleted) in touched {
+            collect_superseded(view, &key, was_deleted, compact_revision, &mut step)?;
         }
     }
     step.progress = progress;
     Ok(Some(step))
 }
+
+/// For each changed key, whether one of its changes is a deletion.
+type ChangedKeys = BTreeMap<Bytes, bool>;
 
 /// The keys of the first changes of a range, and where the other changes begin.
 fn changed_keys(
@@ -117,8 +120,8 @@ fn changed_keys(
     from: &[u8],
     end: &[u8],
     changes_max: usize,
-) -> io::Result<(BTreeSet<Bytes>, Option<Vec<u8>>)> {
-    let mut touched: BTreeSet<Bytes> = BTreeSet::new();
+) -> io::Result<(ChangedKeys, Option<Vec<u8>>)> {
+    let mut touched = ChangedKeys::new();
     let mut next = None;
     let mut problem: Option<Corrupt> = None;
     let mut seen = 0;
@@ -129,10 +132,9 @@ fn changed_keys(
         }
         seen += 1;
         match record::decode_change(value) {
-            Ok((_, key)) => {
-                if !touched.contains(key) {
-                    touched.insert(Bytes::copy_from_slice(key));
-                }
+            Ok((kind, key)) => {
+                *touched.entry(Bytes::copy_from_slice(key)).or_default() |=
+                    kind == WatchEventKind::Delete;
                 ControlFlow::Continue(())
             }
             Err(error) => {
@@ -147,12 +149,19 @@ fn changed_keys(
 fn collect_superseded(
     view: &impl View,
     key: &Bytes,
+    was_deleted: bool,
     compact_revision: Revision,
     step: &mut CompactionStep,
 ) -> io::Result<()> {
     let current = view.get(Space::Current, key)?;
     let current = current.map(|bytes| Version::decode_head(&bytes)).transpose()?;
-    let mut newest_found = current.is_some_and(|version| version.modified <= compact_revision);
+    let visible = current.filter(|version| version.modified <= compact_revision);
+    // Most Events are written once, and a search of the history reads a block of each table. Any
+    // earlier life of such a key is removed by the step that examines its deletion.
+    if !was_deleted && visible.as_ref().is_some_and(|visible| visible.version == 1) {
+        return Ok(());
+    }
+    let mut newest_found = visible.is_some();
     let mut found = 0;
     let mut problem: Option<Corrupt> = None;
     let end = keys::prefix_end(&keys::history_prefix(key)).expect("a history key has a terminator");

@@ -66,7 +66,7 @@ pub(super) async fn run(
                     }
                 }
             }
-            if member.stall_detector.is_stalled() {
+            if member.stall_detector.is_stalled() || member.log.is_election_under_way() {
                 continue;
             }
             // Has no effect while the lease is valid.

@@ -41,6 +41,7 @@ use crate::{
     failpoints::{Step, pass_between},
     metrics,
     raft_types::{MemberNode, TypeConfig, Vote},
+    runtime::CALL_GRACE,
     state::snapshot::{Snapshot, SnapshotFiles},
     types::MemberId,
 };
@@ -289,6 +290,7 @@ impl RaftNetworkV2<C> for Connection {
         request: VoteRequest<C>,
         option: RPCOption,
     ) -> Result<VoteResponse<C>, RPCError<C>> {
+        let option = RPCOption::new(option.hard_ttl() + CALL_GRACE);
         self.call(Method::Vote, &request, &option).await
     }
 

@@ -50,7 +50,7 @@ pub(crate) struct LeaderStatus {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemberHealth {
-    /// The 99th percentile of the log's fsyncs over the last seconds.
+    /// The 99th percentile of the log's fsyncs over the last seconds, or a longer recent stall.
     pub(crate) fsync_p99: Duration,
     /// Whether fsyncs are repeatedly late.
     pub(crate) slow: bool,

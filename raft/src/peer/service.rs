@@ -33,6 +33,7 @@ use crate::{
     command::{Proposal, Reply},
     failpoints::{Step, pass_between},
     identity::MemberIdentity,
+    log::LogStore,
     memory,
     stall_detector::StallDetector,
     state::{AppliedState, Raft},
@@ -91,6 +92,7 @@ pub(crate) trait PeerHandler: Send + Sync + 'static {
 pub(crate) struct ServiceContext {
     pub(crate) identity: Arc<MemberIdentity>,
     pub(crate) raft: Raft,
+    pub(crate) log: LogStore,
     pub(crate) state: Arc<AppliedState>,
     pub(crate) peers: Peers,
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -277,7 +279,9 @@ impl Service {
                 Ok(encode(&answer))
             }
             Method::PreVote => {
-                let answer = raft.pre_vote(decode(&request)?).await.map_err(stopped)?;
+                let mut answer = raft.pre_vote(decode(&request)?).await.map_err(stopped)?;
+                // A candidate with a faster disk would give up the vote that it is about to get.
+                answer.vote_granted &= !self.member.log.is_election_under_way();
                 Ok(encode(&answer))
             }
             Method::TransferLeader => {

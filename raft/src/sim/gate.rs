@@ -26,7 +26,7 @@ thread_local! {
 
 /// A process from its start to its end.
 #[derive(Clone)]
-pub(super) struct Gate(Arc<Mutex<State>>);
+pub(crate) struct Gate(Arc<Mutex<State>>);
 
 struct State {
     paused: bool,
@@ -69,12 +69,12 @@ impl Gate {
     }
 
     /// The process whose task is being polled.
-    pub(super) fn current() -> Option<Gate> {
+    pub(crate) fn current() -> Option<Gate> {
         CURRENT.with_borrow(Clone::clone)
     }
 
     /// Starts a task of the process.
-    pub(super) fn start<F>(&self, future: F) -> JoinHandle<F::Output>
+    pub(crate) fn start<F>(&self, future: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,

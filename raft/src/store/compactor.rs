@@ -5,6 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use kontiki_base::CancellationToken;
 use tokio::time::{Instant, sleep};
 
+use super::Inner;
 use crate::{
     failpoints::{Step, pass},
     mvcc::compact::{self, CompactionProgress},
@@ -13,24 +14,51 @@ use crate::{
     types::Revision,
 };
 
-/// Changes that are examined per step: a few milliseconds of work, and one write.
+/// Changes that are examined per step, which makes one write.
 const CHANGES_PER_STEP: usize = 1_000;
-/// The pause after each step is as long as the step took, within these bounds.
+/// A pause is this many times as long as the step before it. All members compact at once, so
+/// without pauses the requests of a cluster that is short of CPU would stand still.
+const PAUSE_FACTOR: u32 = 12;
 const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The factor is divided by this for each compaction that comes before the work is done.
+const CATCH_UP_DIVISOR: u32 = 3;
+
+/// The pauses until nothing is left to delete.
+struct Pauses {
+    compact_revision: Revision,
+    factor: u32,
+}
+
+impl Pauses {
+    fn new(compact_revision: Revision) -> Pauses {
+        Pauses { compact_revision, factor: PAUSE_FACTOR }
+    }
+
+    fn after(&mut self, step: Duration, compact_revision: Revision, is_urgent: bool) -> Duration {
+        if std::mem::replace(&mut self.compact_revision, compact_revision) != compact_revision {
+            self.factor /= CATCH_UP_DIVISOR;
+        }
+        let factor = if is_urgent { self.factor.min(1) } else { self.factor };
+        (step * factor).clamp(PAUSE_MIN, PAUSE_MAX)
+    }
+}
 
 /// Deletes whatever each new compact revision allows.
-pub(super) async fn run(state: Arc<AppliedState>, shutdown: CancellationToken) -> io::Result<()> {
-    let mut applied = state.watch_applied();
+pub(super) async fn run(inner: Arc<Inner>, shutdown: CancellationToken) -> io::Result<()> {
+    let mut applied = inner.state.watch_applied();
     loop {
         let compact_revision = applied.borrow_and_update().compact_revision;
+        let mut pauses = Pauses::new(compact_revision);
         while !shutdown.is_cancelled() {
-            let (start, state) = (Instant::now(), state.clone());
+            let start = Instant::now();
+            let state = inner.state.clone();
             let step = blocking(move || step(&state)).await;
             if !step.map_err(io::Error::other)?? {
                 break;
             }
-            let pause = start.elapsed().clamp(PAUSE_MIN, PAUSE_MAX);
+            let is_urgent = inner.state.is_reclaiming_awaited() || inner.health.is_short_of_space();
+            let pause = pauses.after(start.elapsed(), applied.borrow().compact_revision, is_urgent);
             let _ = shutdown.run_until_cancelled(sleep(pause)).await;
         }
         let risen = applied.wait_for(|applied| applied.compact_revision != compact_revision);
@@ -62,4 +90,20 @@ fn step(state: &AppliedState) -> io::Result<bool> {
     db.write(step.writes())?;
     state.set_reclaimed(reclaimed);
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_shrink_for_urgent_work_and_with_each_missed_compaction() {
+        let mut pauses = Pauses::new(Revision(1));
+        let steps =
+            [(1, false), (1, true), (1, false), (2, false), (2, false), (3, false), (4, false)];
+        let millis = steps.map(|(revision, is_urgent)| {
+            pauses.after(Duration::from_millis(10), Revision(revision), is_urgent).as_millis()
+        });
+        assert_eq!(millis, [120, 10, 120, 40, 40, 10, 1]);
+    }
 }

@@ -1,4 +1,5 @@
-//! Holds elections back while this member, or its leader, is stalled: see [`stall_detector`].
+//! Holds elections back while this member, or its leader, is stalled (see [`stall_detector`]), and
+//! while slow disks prolong the last election.
 
 use std::{sync::Arc, time::Duration};
 
@@ -31,6 +32,9 @@ pub(super) async fn run(inner: Arc<Inner>, timing: Timing, shutdown: Cancellatio
         let now = Instant::now();
         let lag = now.duration_since(before).saturating_sub(TICK);
         metrics::store().tick_lag_seconds.observe(lag.as_secs_f64());
+        if lag > lease {
+            stalls.record_stall(lag);
+        }
         let own = own_factor.tick(lag, inner.health.has_slow_disk(), now);
         stalls.set_timeout_factor(own);
         let factor = own.max(inner.health.leaders_timeout_factor());
@@ -40,7 +44,11 @@ pub(super) async fn run(inner: Arc<Inner>, timing: Timing, shutdown: Cancellatio
         let stalled = hold.tick(lag, now) && follows;
         stalls.set_stalled(stalled);
         let waits = factor > 1 && follows && stalls.leader_silence() < lease * factor;
-        let may_elect = !stalled && !waits && inner.corruption.reason().is_none();
+        let may_elect = !stalled
+            && !waits
+            && !inner.log.is_election_under_way()
+            && inner.corruption.reason().is_none()
+            && inner.identity.removal_reason().is_none();
         if may_elect != may_elect_before {
             inner.raft.runtime_config().elect(may_elect);
             may_elect_before = may_elect;

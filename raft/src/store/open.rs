@@ -291,6 +291,7 @@ impl Inner {
         ServiceContext {
             identity: self.identity.clone(),
             raft: self.raft.clone(),
+            log: self.log.clone(),
             state: self.state.clone(),
             peers: self.peers.clone(),
             leadership: self.leadership.subscribe(),
@@ -309,8 +310,7 @@ fn start_maintenance(inner: &Arc<Inner>, options: &Options, tasks: &Tasks) {
         TaskKind::vital("retention"),
         retention::run(inner.clone(), options.tuning.retention, tasks.shutdown()),
     );
-    tasks
-        .spawn(TaskKind::vital("compactor"), compactor::run(inner.state.clone(), tasks.shutdown()));
+    tasks.spawn(TaskKind::vital("compactor"), compactor::run(inner.clone(), tasks.shutdown()));
     let alarm = inner.state.db().alarm();
     tasks.spawn(TaskKind::vital("state's disk"), stop_on_corruption(alarm, tasks.shutdown()));
     let probe = health::SpaceProbe::new(options.data_dir.clone(), &options.tuning);

@@ -69,6 +69,25 @@ async fn leader_with_a_slow_disk_hands_leadership_over_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_is_elected_although_a_sync_takes_longer_than_the_election_timeout() {
+    for delays in [[200, 200], [700, 700], [0, 700]] {
+        let lab = Lab::new();
+        let mut members = three(&lab).await;
+        leader_first(&mut members).await;
+        members[0].must("put key before").await;
+        converge(&members).await;
+        for (follower, millis) in members[1..].iter().zip(delays) {
+            follower.must(&format!("trap log.flush=sleep:{millis}")).await;
+        }
+        let term = members[1].number("term").await;
+        let _directory = members[0].kill().await;
+        eventually("a write", async || members[1].tell("put key after").await.is_ok()).await;
+        let elections = members[1].number("term").await - term;
+        assert!(elections <= 3, "{elections} elections with syncs of {delays:?} ms");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_do_not_wait_for_a_slow_disk_but_for_one_that_hangs() {
     let lab = Lab::new();
     let mut members = three(&lab).await;

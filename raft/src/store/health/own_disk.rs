@@ -81,8 +81,11 @@ impl Inner {
             level
         });
         let corrupt = self.corruption.reason().is_some();
-        let now =
-            MemberHealth { fsync_p99: fsyncs.p99, slow: fsyncs.is_slow, space: level, corrupt };
+        // Where all members are stalled now and then, chance decides whose fsyncs are hit. The
+        // others must not look faster, or leadership would go round.
+        let stall = self.stall_detector.recent_stall();
+        let fsync_p99 = if fsyncs.is_slow { fsyncs.p99 } else { fsyncs.p99.max(stall) };
+        let now = MemberHealth { fsync_p99, slow: fsyncs.is_slow, space: level, corrupt };
         if now.slow != before.slow {
             let p99 = fsyncs.p99;
             if now.slow {
