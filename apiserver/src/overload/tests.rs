@@ -81,6 +81,7 @@ async fn only_the_user_who_floods_is_refused() {
         changes("modest", MODEST),
         changes("lone", 1)
     );
+    assert!(flood.iter().filter(|wait| wait.is_ok()).count() < 2 * MODEST);
     assert!(flood.iter().all(|wait| matches!(wait, Ok(0..=5) | Err(0..=5))));
     assert!(modest.iter().all(Result::is_ok), "{modest:?}");
     assert!(matches!(lone[..], [Ok(0..=2)]), "{lone:?}");
