@@ -31,8 +31,8 @@ pub(crate) struct StallDetector {
     start: Instant,
     /// When a leader was last heard, in milliseconds since `start`.
     leader_heard: AtomicU64,
-    /// The duration and the end of the last stall.
-    last_stall: Mutex<Option<(Duration, Instant)>>,
+    /// The duration and the end of each recent stall.
+    stalls: Mutex<Vec<(Duration, Instant)>>,
 }
 
 impl Default for StallDetector {
@@ -42,7 +42,7 @@ impl Default for StallDetector {
             timeout_factor: AtomicU32::new(1),
             start: Instant::now(),
             leader_heard: AtomicU64::new(0),
-            last_stall: Mutex::default(),
+            stalls: Mutex::default(),
         }
     }
 }
@@ -58,13 +58,16 @@ impl StallDetector {
     }
 
     pub(crate) fn record_stall(&self, duration: Duration) {
-        *self.last_stall.lock() = Some((duration, Instant::now()));
+        let mut stalls = self.stalls.lock();
+        stalls.retain(|(_, end)| end.elapsed() < NARROW_AFTER);
+        stalls.push((duration, Instant::now()));
     }
 
-    /// Returns how long the last stall took, or zero if it is long ago.
+    /// Returns how long the longest recent stall took, or zero if there was none.
     pub(crate) fn recent_stall(&self) -> Duration {
-        let stall = self.last_stall.lock().filter(|(_, end)| end.elapsed() < NARROW_AFTER);
-        stall.map_or(Duration::ZERO, |(duration, _)| duration)
+        let stalls = self.stalls.lock();
+        let recent = stalls.iter().filter(|(_, end)| end.elapsed() < NARROW_AFTER);
+        recent.map(|(duration, _)| *duration).max().unwrap_or_default()
     }
 
     /// By how much this member's own stalls widen election timeouts.
@@ -131,12 +134,12 @@ impl TimeoutFactor {
         TimeoutFactor { lease, factor: 1, last_stall: None, last_change: None }
     }
 
-    /// Takes one tick: by how much it was late, and whether the log's disk is slow.
-    pub(crate) fn tick(&mut self, lag: Duration, slow_disk: bool, now: Instant) -> u32 {
+    /// Takes one tick: by how much it was late, and whether the log's disk stutters.
+    pub(crate) fn tick(&mut self, lag: Duration, disk_stutters: bool, now: Instant) -> u32 {
         let has_passed = |span: Duration, since: Option<Instant>| {
             since.is_none_or(|since| now.saturating_duration_since(since) >= span)
         };
-        if lag > self.lease / 2 || slow_disk {
+        if lag > self.lease / 2 || disk_stutters {
             self.last_stall = Some(now);
             if self.factor < TIMEOUT_FACTOR_MAX && has_passed(WIDEN_EVERY, self.last_change) {
                 self.factor *= 2;
@@ -159,6 +162,16 @@ mod tests {
 
     const LEASE: Duration = Duration::from_millis(300);
     const STALL: Duration = Duration::from_millis(160);
+
+    #[tokio::test(start_paused = true)]
+    async fn a_short_stall_does_not_hide_a_long_one() {
+        let stalls = StallDetector::default();
+        for (millis, expected) in [(1_400, 1_400), (1_000, 1_400), (400, 1_000), (400, 400)] {
+            stalls.record_stall(Duration::from_millis(millis));
+            assert_eq!(stalls.recent_stall().as_millis(), expected);
+            tokio::time::advance(Duration::from_secs(6)).await;
+        }
+    }
 
     #[tokio::test]
     async fn stalled_member_holds_elections_back_for_six_leases_at_most() {

@@ -1,7 +1,8 @@
 //! The durations of the log's fsyncs over the last seconds.
 //!
-//! A single late fsync means nothing. A disk is slow when several were late in different seconds,
-//! and late ones are not rare.
+//! A single late fsync means nothing. A disk *stutters* when several were late in different seconds,
+//! and late ones are not rare. Any disk does so while another process writes much. It is *slow* only
+//! if the late fsyncs are the majority or take seconds together.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -11,9 +12,11 @@ use tokio::time::Instant;
 /// The duration of one slot. The window consists of `SLOTS_MAX` slots.
 const SLOT: Duration = Duration::from_secs(1);
 const SLOTS_MAX: usize = 10;
-/// The number of late fsyncs, and of slots with late ones, that make a disk slow.
+/// The number of late fsyncs, and of slots with late ones, that make a disk stutter.
 const LATE_MIN: u32 = 3;
 const LATE_SLOTS_MIN: usize = 2;
+/// The time in late fsyncs that makes a disk slow, however many others were quick.
+const LATE_TIME_MIN: Duration = Duration::from_secs(3);
 /// Buckets double from 0.125 ms; the last one is open.
 const BUCKETS: usize = 20;
 const FIRST_BUCKET_MICROS: u64 = 125;
@@ -44,7 +47,10 @@ pub(crate) struct Summary {
     pub(crate) count: u32,
     /// The 99th percentile, rounded up; at least the age of the running fsync.
     pub(crate) p99: Duration,
-    /// Whether fsyncs are repeatedly late.
+    /// What members compare their disks by: the percentile, or the mean of the late fsyncs if these
+    /// take much time although they are rare.
+    pub(crate) tail: Duration,
+    pub(crate) stutters: bool,
     pub(crate) is_slow: bool,
 }
 
@@ -90,28 +96,35 @@ impl Window {
 
     fn summary(&self, limit: Duration, now: Instant) -> Summary {
         let mut counts = [0u32; BUCKETS];
-        let (mut late, mut late_slots) = (0, 0);
+        let mut late = 0;
+        let mut late_slots = 0;
+        let mut late_time = Duration::ZERO;
         for slot in &self.slots {
             for (sum, count) in counts.iter_mut().zip(slot.counts) {
                 *sum += count;
             }
             let here: u32 = slot.not_quick.iter().map(|took| u32::from(*took > limit)).sum();
             late += here;
+            late_time += slot.not_quick.iter().filter(|took| **took > limit).sum::<Duration>();
             late_slots += usize::from(here > 0);
         }
         let count: u32 = counts.iter().sum();
         let mut p99 = percentile(&counts, count);
         let under_way = self.under_way.map_or(Duration::ZERO, |began| now - began);
+        let hangs = under_way > limit.max(SLOT * 2);
         if under_way > limit {
             p99 = p99.max(under_way);
             late += 1;
             // An fsync that takes seconds is late in each of them.
             late_slots += if under_way > SLOT { LATE_SLOTS_MIN } else { 1 };
-            late += if under_way > SLOT * 2 { LATE_MIN } else { 0 };
+            late_time += under_way;
         }
-        let rare = u64::from(late) * 100 < u64::from(count);
-        let is_slow = late >= LATE_MIN && late_slots >= LATE_SLOTS_MIN && !rare;
-        Summary { count, p99, is_slow }
+        let rare = u64::from(late) * 100 < u64::from(count) && late_time < LATE_TIME_MIN;
+        let stutters = hangs || (late >= LATE_MIN && late_slots >= LATE_SLOTS_MIN && !rare);
+        let is_slow = hangs || (stutters && (late * 2 > count || late_time >= LATE_TIME_MIN));
+        // This begins well before a disk is slow, so that a member on the same disk looks no faster.
+        let tail = if late_time >= LATE_TIME_MIN / 3 { p99.max(late_time / late) } else { p99 };
+        Summary { count, p99, tail, stutters, is_slow }
     }
 }
 
@@ -171,10 +184,8 @@ mod tests {
         for _ in 0..50 {
             disk.sync(2);
         }
-        assert_eq!(
-            disk.summary(),
-            Summary { count: 50, p99: Duration::from_millis(2), is_slow: false }
-        );
+        let p99 = Duration::from_millis(2);
+        assert_eq!(disk.summary(), Summary { count: 50, p99, tail: p99, ..Summary::default() });
         disk.sync(900);
         disk.sync(900);
         let summary = disk.summary();
@@ -201,6 +212,30 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_busy_disk_is_slow_only_once_late_fsyncs_have_taken_seconds() {
+        let mut disk = Disk::new();
+        (0..200).for_each(|_| disk.sync(10));
+        let verdicts = [(); 6].map(|()| {
+            disk.sync(500);
+            (disk.summary().stutters, disk.summary().is_slow)
+        });
+        assert_eq!(verdicts.map(|(stutters, _)| u8::from(stutters)), [0, 0, 1, 1, 1, 1]);
+        assert_eq!(verdicts.map(|(_, is_slow)| u8::from(is_slow)), [0, 0, 0, 0, 0, 1]);
+    }
+
+    #[tokio::test]
+    async fn long_fsyncs_count_although_they_are_rare() {
+        let mut disk = Disk::new();
+        (0..500).for_each(|_| disk.sync(1));
+        for is_slow in [false, false, true, true] {
+            disk.sync(1_800);
+            let summary = disk.summary();
+            assert_eq!((summary.is_slow, summary.tail.as_millis()), (is_slow, 1_800));
+            assert_eq!(summary.p99, Duration::from_millis(1));
+        }
+    }
+
+    #[tokio::test]
     async fn the_limit_is_exact() {
         for (millis, is_slow) in [(150, false), (151, true)] {
             let mut disk = Disk::new();
@@ -212,7 +247,7 @@ mod tests {
     #[tokio::test]
     async fn running_fsync_counts_as_late() {
         let mut disk = Disk::new();
-        disk.sync(1);
+        (0..1_000).for_each(|_| disk.sync(1));
         disk.0.begin(disk.1);
         disk.rest(100);
         assert!(!disk.summary().is_slow);

@@ -37,7 +37,7 @@ impl Inner {
         let all = [
             (self.health.is_short_of_space(), Alarm::NoSpace),
             (self.corruption.reason().is_some(), Alarm::Corrupt),
-            (self.health.has_slow_disk(), Alarm::SlowDisk),
+            (self.health.own().slow, Alarm::SlowDisk),
         ];
         all.into_iter().filter(|(is_raised, _)| *is_raised).map(|(_, alarm)| alarm).collect()
     }

@@ -37,9 +37,9 @@ impl Pauses {
 
     fn after(&mut self, step: Duration, compact_revision: Revision, is_urgent: bool) -> Duration {
         if std::mem::replace(&mut self.compact_revision, compact_revision) != compact_revision {
-            self.factor /= CATCH_UP_DIVISOR;
+            self.factor = (self.factor / CATCH_UP_DIVISOR).max(1);
         }
-        let factor = if is_urgent { self.factor.min(1) } else { self.factor };
+        let factor = if is_urgent { 1 } else { self.factor };
         (step * factor).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 }
@@ -104,6 +104,6 @@ mod tests {
         let millis = steps.map(|(revision, is_urgent)| {
             pauses.after(Duration::from_millis(10), Revision(revision), is_urgent).as_millis()
         });
-        assert_eq!(millis, [120, 10, 120, 40, 40, 10, 1]);
+        assert_eq!(millis, [120, 10, 120, 40, 40, 10, 10]);
     }
 }

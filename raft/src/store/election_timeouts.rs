@@ -35,7 +35,7 @@ pub(super) async fn run(inner: Arc<Inner>, timing: Timing, shutdown: Cancellatio
         if lag > lease {
             stalls.record_stall(lag);
         }
-        let own = own_factor.tick(lag, inner.health.has_slow_disk(), now);
+        let own = own_factor.tick(lag, inner.health.disk_stutters(), now);
         stalls.set_timeout_factor(own);
         let factor = own.max(inner.health.leaders_timeout_factor());
         report(&mut reported, factor, lag, &timing);

@@ -24,7 +24,7 @@ use kontiki_base::CancellationToken;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use self::decisions::VoterHealth;
+use self::decisions::{HandoverReason, VoterHealth};
 pub(super) use self::own_disk::SpaceProbe;
 use super::Inner;
 use crate::{
@@ -43,6 +43,7 @@ const LEADER_STATUS_MAX: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct Health {
     own: Mutex<MemberHealth>,
+    disk_stutters: AtomicBool,
     /// Whether this member leads and too few voters have free disk space.
     refuses_puts: AtomicBool,
     leader: Mutex<Option<(LeaderStatus, Instant)>>,
@@ -64,8 +65,8 @@ impl Health {
     }
 
     /// Whether the log's fsyncs are repeatedly late.
-    pub(super) fn has_slow_disk(&self) -> bool {
-        self.own().slow
+    pub(super) fn disk_stutters(&self) -> bool {
+        self.disk_stutters.load(Ordering::Relaxed)
     }
 
     /// Whether this member's disk is full, or too few voters' disks have free space.
@@ -95,6 +96,7 @@ pub(super) async fn run(
 ) {
     let mut voters: BTreeMap<MemberId, VoterHealth> = BTreeMap::new();
     let mut last_handover: Option<Instant> = None;
+    let mut slow_leader_heard: Option<Instant> = None;
     let mut behind = progress::MembersBehind::new();
     loop {
         tokio::select! { biased;
@@ -104,6 +106,12 @@ pub(super) async fn run(
         inner.check_own_disk(probe.read().await, probe.reserve, lease);
         metrics::health().stalled_members.set(inner.count_stalled(&mut behind));
         if inner.leadership.borrow().fence.is_none() {
+            // A disk that is slow without the work of leading is itself at fault.
+            if inner.health.own().slow {
+                slow_leader_heard = None;
+            } else if inner.health.leaders_timeout_factor() > 1 {
+                slow_leader_heard = Some(Instant::now());
+            }
             voters.clear();
             inner.health.refuses_puts.store(false, Ordering::Relaxed);
             metrics::health().takes_puts.set(0);
@@ -117,7 +125,9 @@ pub(super) async fn run(
             for witness in inner.members().iter().filter(|member| member.is_witness()) {
                 candidates.remove(&witness.id);
             }
-            if candidates.is_empty() {
+            let stays = reason == HandoverReason::Slow
+                && decisions::bears_slowness(&own, slow_leader_heard.map(|at| at.elapsed()));
+            if stays || candidates.is_empty() {
                 continue;
             }
             last_handover = Some(Instant::now());

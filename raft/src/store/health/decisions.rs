@@ -6,6 +6,8 @@ use crate::{disk::SpaceLevel, peer::MemberHealth, types::MemberId};
 
 /// How long a member waits between two handovers: the successor may be no better.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(60);
+/// With fsyncs that are longer than this, a cluster hardly works, and any successor is worth a try.
+const FSYNC_BEARABLE_MAX: Duration = Duration::from_millis(1_500);
 
 /// What a leader knows of another voter.
 #[derive(Clone, Copy, Debug, Default)]
@@ -64,11 +66,19 @@ pub(super) fn handover(
         return None;
     };
     let candidates = healthy.into_iter().filter(|(_, theirs)| {
-        // Where all members share one disk, a handover would not help.
-        reason != HandoverReason::Slow || theirs.fsync_p99 * 2 <= own.fsync_p99
+        // Where all members share one disk, a handover would not help. The percentiles are powers
+        // of two, so a factor of two may be chance.
+        reason != HandoverReason::Slow || theirs.fsync_p99 * 4 <= own.fsync_p99
     });
     let candidates: BTreeMap<MemberId, MemberHealth> = candidates.collect();
     (!candidates.is_empty()).then_some((candidates, reason))
+}
+
+/// Whether a leader stays although its disk is slow, because its predecessor was slow a short time
+/// ago. Then the cause is probably the work of leading, and leadership would go round.
+pub(super) fn bears_slowness(own: &MemberHealth, since_slow_leader: Option<Duration>) -> bool {
+    own.fsync_p99 <= FSYNC_BEARABLE_MAX
+        && since_slow_leader.is_some_and(|since| since < HANDOVER_PAUSE)
 }
 
 /// Whether puts are accepted: as long as no voter is known to be full, or a majority has space.
@@ -128,7 +138,7 @@ mod tests {
         assert_eq!(decide(SLOW, &[Some(SLOW), Some(HEALTHY)], None), "Slow to 3");
         assert_eq!(decide(SLOW, &[Some(SLOW), Some(SLOW)], None), "stays");
         assert_eq!(decide(SLOW, &[None, None], None), "stays");
-        let hardly_better = MemberHealth { fsync_p99: Duration::from_millis(300), ..HEALTHY };
+        let hardly_better = MemberHealth { fsync_p99: Duration::from_millis(200), ..HEALTHY };
         assert_eq!(decide(SLOW, &[Some(hardly_better), None], None), "stays");
         assert_eq!(decide(SLOW, &[Some(HEALTHY), None], Some(30)), "stays");
         assert_eq!(decide(SLOW, &[Some(HEALTHY), None], Some(61)), "Slow to 2");
@@ -136,6 +146,14 @@ mod tests {
         assert_eq!(decide(FULL, &[Some(HEALTHY), Some(FULL)], None), "stays");
         assert_eq!(decide(CORRUPT, &[Some(HEALTHY), Some(SLOW)], Some(1)), "Corrupt to 2");
         assert_eq!(decide(SLOW, &[], None), "stays");
+    }
+
+    #[test]
+    fn the_successor_of_a_slow_leader_stays_for_a_minute_unless_its_disk_hangs() {
+        let hung = MemberHealth { fsync_p99: Duration::from_secs(2), ..SLOW };
+        let cases = [(SLOW, None), (SLOW, Some(59)), (SLOW, Some(60)), (hung, Some(1))];
+        let stays = cases.map(|(own, since)| bears_slowness(&own, since.map(Duration::from_secs)));
+        assert_eq!(stays, [false, true, false, false]);
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! Checking this member's own disk.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use futures::future::BoxFuture;
 use tokio::{
@@ -62,6 +66,7 @@ impl Inner {
     ) {
         let limit = lease / 2;
         let fsyncs = self.log.fsync_latencies().summary(limit, Instant::now());
+        self.health.disk_stutters.store(fsyncs.stutters, Ordering::Relaxed);
         let before = self.health.own();
         let metrics = metrics::health();
         let level = space.map_or(before.space, |space| {
@@ -84,10 +89,10 @@ impl Inner {
         // Where all members are stalled now and then, chance decides whose fsyncs are hit. The
         // others must not look faster, or leadership would go round.
         let stall = self.stall_detector.recent_stall();
-        let fsync_p99 = if fsyncs.is_slow { fsyncs.p99 } else { fsyncs.p99.max(stall) };
+        let fsync_p99 = if fsyncs.is_slow { fsyncs.tail } else { fsyncs.tail.max(stall) };
         let now = MemberHealth { fsync_p99, slow: fsyncs.is_slow, space: level, corrupt };
         if now.slow != before.slow {
-            let p99 = fsyncs.p99;
+            let p99 = fsyncs.tail;
             if now.slow {
                 tracing::warn!(?p99, ?limit, fsyncs = fsyncs.count, "the disk of the log is slow");
             } else {
