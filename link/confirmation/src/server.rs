@@ -2,6 +2,7 @@
 
 mod reports;
 mod requests;
+mod withdrawals;
 
 use std::{
     net::IpAddr,

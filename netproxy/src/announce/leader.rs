@@ -108,15 +108,21 @@ impl Nodes {
         if is_holder || report.offered.is_empty() {
             return None;
         }
-        let others = self.nodes.iter().filter(|(other, node)| {
+        let mut others = self.nodes.iter().filter(|(other, node)| {
             let is_as_good = fitness(&node.report) >= fitness(report);
             *other != name && now - node.heard <= OVERDUE && is_as_good
         });
-        let is_covered = |address| {
-            let mut able = others.clone().filter(|(_, node)| node.report.offered.contains(address));
-            able.nth(CANDIDATES - 1).is_some()
-        };
-        if !report.offered.iter().all(is_covered) {
+        // One walk serves all addresses, because under load many nodes are overdue.
+        let mut vacancies =
+            Vec::from_iter(report.offered.iter().map(|address| (address, CANDIDATES)));
+        let is_covered = others.any(|(_, node)| {
+            vacancies.retain_mut(|(address, count)| {
+                *count -= usize::from(node.report.offered.contains(*address));
+                *count > 0
+            });
+            vacancies.is_empty()
+        });
+        if !is_covered {
             return None;
         }
         self.nodes.remove(name);

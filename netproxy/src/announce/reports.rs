@@ -42,6 +42,10 @@ const TAKEOVER_TIME: Duration = REPORT_INTERVAL.saturating_mul(3);
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
+/// A resting node waits for this many rests for its tunnel, because a report through the API costs
+/// a server that has just returned a further connection.
+const RESTS_WITHOUT_TUNNEL_MAX: usize = 4;
+
 /// How a node reaches each of the servers.
 #[derive(Clone)]
 pub struct Servers {
@@ -158,7 +162,7 @@ async fn send(
             tokio::select! { biased;
                 Ok(()) = held_changes.changed() => rest = None,
                 Ok(()) = offered.changed() => rest = None,
-                () = tokio::time::sleep(time.mul_f64(rand::random_range(0.5..1.5))) => {}
+                () = take_rest(time, || transport.lacks_tunnel()) => {}
             }
         }
         // The server is told once that nothing is offered any more.
@@ -189,6 +193,15 @@ async fn send(
         if let Some(term) = answer.term {
             forwarding.follow(answer.forward).await;
             announcer.follow(term, &answer.addresses);
+        }
+    }
+}
+
+async fn take_rest(time: Duration, lacks_tunnel: impl Fn() -> bool) {
+    for _ in 0..RESTS_WITHOUT_TUNNEL_MAX {
+        tokio::time::sleep(time.mul_f64(rand::random_range(0.5..1.5))).await;
+        if !lacks_tunnel() {
+            return;
         }
     }
 }
@@ -238,6 +251,15 @@ mod tests {
         departure.hand_over().await;
         assert_eq!(announcer.addresses(), BTreeSet::new());
         start.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_rest_is_longer_without_a_tunnel_but_ends() {
+        for (lacks_tunnel, seconds) in [(false, 4..=12), (true, 16..=48)] {
+            let start = Instant::now();
+            take_rest(Duration::from_secs(8), || lacks_tunnel).await;
+            assert!(seconds.contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+        }
     }
 
     #[tokio::test(start_paused = true)]

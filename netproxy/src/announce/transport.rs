@@ -69,6 +69,11 @@ pub(super) enum Transport {
 }
 
 impl Transport {
+    pub(super) fn lacks_tunnel(&self) -> bool {
+        let Transport::Remote { server, channels, .. } = self else { return false };
+        channels.0.lock().get(server).is_none_or(mpsc::Sender::is_closed)
+    }
+
     pub(super) async fn send(
         &mut self,
         report: &AnnouncementReport,

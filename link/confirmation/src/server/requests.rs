@@ -1,14 +1,14 @@
 //! A server's pending confirmation requests, and the nodes that have not answered them yet.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, HashMap},
     sync::Arc,
 };
 
 use kontiki_client::ClusterSize;
 use tokio::{sync::mpsc, time::Instant};
 
-use super::reports::Reports;
+use super::{reports::Reports, withdrawals::Withdrawals};
 use crate::wire::{Ask, Encoded, LIFETIME, PER_NODE_MAX, QUESTIONS_MAX, Report, lifetime};
 
 /// The weight at which a message is full. Each check weighs 2 plus its number of endpoints. An
@@ -22,6 +22,7 @@ pub(super) struct PendingRequests {
     open: BTreeMap<u64, PendingRequest>,
     next_id: u64,
     reports: Reports,
+    withdrawals: Withdrawals,
     /// How often each node has asked in the current period.
     asked: HashMap<String, usize>,
     period_ends: Option<Instant>,
@@ -39,8 +40,6 @@ struct PendingRequest {
     /// Whether each node has answered, in the order of `nodes`.
     has_answered: Vec<bool>,
     missing: usize,
-    /// The nodes whose reports have been forgotten since. They got no check.
-    withdrawn: BTreeSet<Arc<str>>,
 }
 
 /// A node's cached index in the node lists of requests. The list rarely changes, and is searched
@@ -94,17 +93,8 @@ impl PendingRequests {
         let encoded = serde_json::value::to_raw_value(&ask.removal).expect("it is JSON").into();
         let same = self.open.values().next_back().filter(|last| Arc::ptr_eq(&last.nodes, &nodes));
         let list = same.map_or(self.next_id, |last| last.list);
-        let request = PendingRequest {
-            ask,
-            encoded,
-            reply,
-            expires,
-            nodes,
-            list,
-            has_answered,
-            missing,
-            withdrawn: BTreeSet::new(),
-        };
+        let request =
+            PendingRequest { ask, encoded, reply, expires, nodes, list, has_answered, missing };
         self.open.insert(self.next_id, request);
         self.next_id += 1;
         self.finish_confirmed();
@@ -115,6 +105,7 @@ impl PendingRequests {
         let revision = self.reports.revision();
         let may_free_endpoints = self.reports.get(node).is_none_or(|last| !last.in_use.is_empty());
         self.reports.record(node, channel, report);
+        self.withdrawals.remove(node);
         if may_free_endpoints || self.reports.revision() > revision {
             self.finish_confirmed();
         }
@@ -123,17 +114,15 @@ impl PendingRequests {
     /// Forgets the report of a channel. Open requests wait for the node's next report.
     pub(super) fn withdraw_report(&mut self, node: &str, channel: u64) {
         if self.reports.withdraw(node, channel) {
-            let node = Arc::<str>::from(node);
-            for request in self.open.values_mut() {
-                request.withdrawn.insert(node.clone());
-            }
+            self.withdrawals.insert(node, self.next_id);
+            self.withdrawals.prune(self.open.keys().next().copied().unwrap_or(self.next_id));
         }
     }
 
     fn finish_confirmed(&mut self) {
-        self.open.retain(|_, request| {
+        self.open.retain(|id, request| {
             let is_confirmed = request.missing == 0
-                && request.withdrawn.iter().all(|node| self.reports.get(node).is_some())
+                && !self.withdrawals.hold(*id)
                 && self.reports.confirm(&request.ask.removal);
             if is_confirmed {
                 let _ = request.reply.try_send(request.ask.id);
