@@ -3,9 +3,10 @@
 use std::{sync::Arc, time::Instant};
 
 use bytes::{Bytes, BytesMut};
-use futures::{FutureExt, future::BoxFuture};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use http::request::Parts;
-use http_body_util::{BodyExt, Empty, Full, combinators::UnsyncBoxBody};
+use http_body::Frame;
+use http_body_util::{BodyExt, BodyStream, Empty, Full, StreamBody, combinators::UnsyncBoxBody};
 use jiff::Timestamp;
 use kontiki_access::{
     audit::{self, Record},
@@ -135,18 +136,26 @@ impl RequestContext {
     }
 
     /// Receives a body of at most `bytes_max`, and keeps it for its reader. Returns nothing for a
-    /// larger one, or one of unknown length.
+    /// larger one.
     pub(crate) async fn peek_body(&mut self, bytes_max: u64) -> Result<Bytes, Status> {
-        let length =
-            self.body.get_mut().as_ref().and_then(|body| http_body::Body::size_hint(body).exact());
-        if length.is_none_or(|length| length > bytes_max) {
-            return Ok(Bytes::new());
+        let mut rest = self.take_body();
+        let mut received = BytesMut::new();
+        while http_body::Body::size_hint(&rest).lower().saturating_add(received.len() as u64)
+            <= bytes_max
+        {
+            let Some(frame) = rest.frame().await else {
+                let whole = received.freeze();
+                let body = Full::new(whole.clone()).map_err(|never| match never {});
+                *self.body.get_mut() = Some(body.boxed_unsync());
+                return Ok(whole);
+            };
+            let frame = frame.map_err(|error| unreadable(&error))?;
+            received.extend_from_slice(&frame.into_data().unwrap_or_default());
         }
-        let bytes =
-            self.take_body().collect().await.map_err(|error| unreadable(&error))?.to_bytes();
-        let body = Full::new(bytes.clone()).map_err(|never| match never {});
+        let start = stream::iter([Ok(Frame::data(received.freeze()))]);
+        let body = StreamBody::new(start.chain(BodyStream::new(rest)));
         *self.body.get_mut() = Some(body.boxed_unsync());
-        Ok(bytes)
+        Ok(Bytes::new())
     }
 
     /// The unread body, to be forwarded; empty if it was taken before.
@@ -268,4 +277,22 @@ impl RequestContext {
 
 fn unreadable(error: &BodyError) -> Status {
     Status::bad_request(format!("cannot read the body: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_body_of_unknown_length_is_whole_after_a_peek() {
+        for (bytes_max, peeked) in [(6, "abcdef"), (5, ""), (1, "")] {
+            let frames = ["ab", "cd", "ef"].map(|text| Ok(Frame::data(Bytes::from(text))));
+            let body = StreamBody::new(stream::iter(frames)).boxed_unsync();
+            let parts = http::Request::new(()).into_parts().0;
+            let mut context =
+                RequestContext::new(parts, body, Source::Network { certificate: None });
+            assert_eq!(context.peek_body(bytes_max).await.unwrap(), peeked);
+            assert_eq!(context.read_body().await.unwrap(), "abcdef");
+        }
+    }
 }

@@ -6,7 +6,7 @@ use super::validation::Validate;
 /// The strategy of `controllerrevisions`.
 pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
     validate: |errors, object| {
-        if !object.child("data").is_set() {
+        if !object.has("data") {
             errors.required(&object.child("data").path, "data is mandatory");
         }
         errors.validate_nonnegative_fields(object, &["revision"]);

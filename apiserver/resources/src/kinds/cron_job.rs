@@ -69,7 +69,7 @@ fn validate(errors: &mut Errors, cron_job: &Field<'_>) {
     let template = spec.child("jobTemplate");
     let job = template.child("spec");
     job::validate_spec(errors, &job);
-    if job.child("selector").is_set() {
+    if job.has("selector") {
         let selector = job.child("selector");
         let shown = pod_template_spec::selector_value(&selector);
         errors.invalid(&selector.path, shown, "`selector` will be auto-generated");

@@ -78,7 +78,7 @@ pub(super) static CSI_DRIVERS: StrategyHooks = StrategyHooks {
     warnings: |driver, old| {
         let (spec, tokens) = (driver.child("spec"), driver.child("spec").child("tokenRequests"));
         let same = old.is_some_and(|old| old["spec"]["tokenRequests"] == *tokens.value);
-        if tokens.is_empty() || same || spec.child("serviceAccountTokenInSecrets").is_set() {
+        if tokens.is_empty() || same || spec.has("serviceAccountTokenInSecrets") {
             return Vec::new();
         }
         vec![

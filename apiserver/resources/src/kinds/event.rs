@@ -94,7 +94,7 @@ pub(super) static EVENTS_V1: StrategyHooks = StrategyHooks {
 fn validate(errors: &mut Errors, event: &Field<'_>, fields: &FieldNames) {
     let own = event.child("metadata").child("namespace").text();
     let regarding = event.child(fields.regarding).child("namespace").text();
-    let has_event_time = event.child("eventTime").is_set();
+    let has_event_time = event.has("eventTime");
     let matches = match (has_event_time, regarding) {
         (false, "") => matches!(own, "" | "default"),
         (false, regarding) => regarding == own,
@@ -131,7 +131,7 @@ fn validate_length(errors: &mut Errors, path: &Path, text: &str, max: usize) {
 fn validate_events_v1(errors: &mut Errors, event: &Field<'_>) {
     validate(errors, event, &EVENTS_V1_NAMES);
     validate_series(errors, &event.child("series"));
-    if !event.child("eventTime").is_set() {
+    if !event.has("eventTime") {
         errors.required(&event.child("eventTime").path, "");
     }
     let kind = event.child("type");

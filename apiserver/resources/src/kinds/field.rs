@@ -60,6 +60,11 @@ impl<'a> Field<'a> {
         !self.value.is_null()
     }
 
+    /// Whether a field of this object is set. Most are not, and need no path.
+    pub(super) fn has(&self, name: &str) -> bool {
+        !self.value[name].is_null()
+    }
+
     /// Whether the field is absent, or an empty string, list or map.
     pub(super) fn is_empty(&self) -> bool {
         match self.value {

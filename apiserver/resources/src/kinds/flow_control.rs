@@ -84,7 +84,7 @@ fn validate_flow_schema(errors: &mut Errors, schema: &Field<'_>) {
         errors.invalid(&precedence.path, number, detail);
     }
     let method = spec.child("distinguisherMethod").child("type");
-    if spec.child("distinguisherMethod").is_set() {
+    if spec.has("distinguisherMethod") {
         let known = ["ByNamespace", "ByUser"];
         if !known.contains(&method.text()) {
             // Printed as a Go struct.
@@ -152,7 +152,7 @@ fn validate_subject(errors: &mut Errors, subject: &Field<'_>) {
         }
     }
     for (kind, other) in KINDS.into_iter().filter(|(_, other)| *other != field) {
-        if subject.child(other).is_set() {
+        if subject.has(other) {
             let detail = format!("{other} is forbidden when subject kind is not '{kind}'");
             errors.forbidden(&subject.child(other).path, &detail);
         }

@@ -22,8 +22,8 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
     validate,
     warnings: |ingress, old| {
         let annotations = ingress.child("metadata").child("annotations");
-        let classified = ingress.child("spec").child("ingressClassName").is_set();
-        if old.is_none() && !classified && annotations.child(CLASS_ANNOTATION).is_set() {
+        let classified = ingress.child("spec").has("ingressClassName");
+        if old.is_none() && !classified && annotations.has(CLASS_ANNOTATION) {
             return vec![
                 "annotation \"kubernetes.io/ingress.class\" is deprecated, please use \
                  'spec.ingressClassName' instead"

@@ -212,7 +212,7 @@ pub(super) fn validate_spec(errors: &mut Errors, spec: &Field<'_>) {
             "maxFailedIndexes",
         ],
     );
-    if spec.child("maxFailedIndexes").is_set() && !spec.child("backoffLimitPerIndex").is_set() {
+    if spec.has("maxFailedIndexes") && !spec.has("backoffLimitPerIndex") {
         let path = spec.child("backoffLimitPerIndex").path;
         errors.required(&path, "when maxFailedIndexes is specified");
     }
@@ -229,7 +229,7 @@ pub(super) fn validate_spec(errors: &mut Errors, spec: &Field<'_>) {
         "" | "Always" => {
             errors.required(&restart.path, "valid values: \"OnFailure\", \"Never\"");
         }
-        "OnFailure" if spec.child("podFailurePolicy").is_set() => {
+        "OnFailure" if spec.has("podFailurePolicy") => {
             let detail = "only \"Never\" is supported when podFailurePolicy is specified";
             errors.invalid(&restart.path, "OnFailure", detail);
         }

@@ -77,7 +77,7 @@ fn validate(errors: &mut Errors, range: &Field<'_>) {
             }
         }
         if kind.text() == "PersistentVolumeClaim" {
-            let given = |field: &str| limit.child(field).child("storage").is_set();
+            let given = |field: &str| limit.child(field).has("storage");
             if !given("min") && !given("max") {
                 let detail = "either minimum or maximum storage value is required, but neither \
                               was provided";

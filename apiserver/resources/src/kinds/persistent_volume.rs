@@ -59,7 +59,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
             value::copy_field(local, &before.value["local"], "path");
         }
         let attributes = spec.child("volumeAttributesClassName");
-        if !attributes.is_set() && before.child("volumeAttributesClassName").is_set() {
+        if !attributes.is_set() && before.has("volumeAttributesClassName") {
             errors.forbidden(&attributes.path, "update from non-nil value to nil is forbidden");
         }
         if sources(&Field { path: spec.path.clone(), value: &compared }) != sources(&before) {
@@ -68,7 +68,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
             errors.forbidden(&path, detail);
         }
         errors.validate_immutable(&spec.child("volumeMode"), &before.child("volumeMode"));
-        if before.child("nodeAffinity").is_set() && !is_relocated {
+        if before.has("nodeAffinity") && !is_relocated {
             errors.validate_immutable(&spec.child("nodeAffinity"), &before.child("nodeAffinity"));
         }
     },
@@ -110,7 +110,7 @@ fn warnings(volume: &Field<'_>) -> Vec<String> {
     let (spec, annotations) = (volume.child("spec"), volume.child("metadata").child("annotations"));
     let mut warnings = Vec::new();
     for (annotation, advice) in DEPRECATED_ANNOTATIONS {
-        if annotations.child(annotation).is_set() {
+        if annotations.has(annotation) {
             warnings.push(format!("{}: {advice}", annotations.path.key(annotation)));
         }
     }
@@ -124,7 +124,7 @@ fn warnings(volume: &Field<'_>) -> Vec<String> {
     let terms = spec.child("nodeAffinity").child("required").child("nodeSelectorTerms");
     warnings.extend(terms.items().flat_map(|term| common_warnings::node_selector_warnings(&term)));
     for (source, advice) in DEPRECATED_SOURCES {
-        if spec.child(source).is_set() {
+        if spec.has(source) {
             // The name in upstream's message.
             let name = if source == "storageos" { "storageOS" } else { source };
             warnings.push(format!("spec.{name}: {advice}"));
@@ -149,7 +149,7 @@ pub(super) fn validate_inline(errors: &mut Errors, spec: &Field<'_>) {
             errors.forbidden(&spec.child(field).path, &format!("may not be specified {CONTEXT}"));
         }
     }
-    if !spec.child("csi").is_set() {
+    if !spec.has("csi") {
         errors.required(&spec.child("csi").path, &format!("has to be specified {CONTEXT}"));
     }
     errors.require_fields(spec, &["accessModes"]);
@@ -174,7 +174,7 @@ fn validate(errors: &mut Errors, volume: &Field<'_>) {
     if capacity.is_empty() {
         errors.required(&capacity.path, "");
     }
-    if !capacity.child("storage").is_set() || capacity.len() > 1 {
+    if !capacity.has("storage") || capacity.len() > 1 {
         errors.push(Error::not_supported(&capacity.path, capacity.value.clone(), &["storage"]));
     }
     for (_, quantity) in capacity.entries() {
@@ -208,7 +208,7 @@ fn validate(errors: &mut Errors, volume: &Field<'_>) {
         } else {
             errors.validate_format(&attributes, names::dns1123_subdomain);
         }
-        if !spec.child("csi").is_set() {
+        if !spec.has("csi") {
             let detail = "has to be specified when using volumeAttributesClassName";
             errors.required(&spec.child("csi").path, detail);
         }

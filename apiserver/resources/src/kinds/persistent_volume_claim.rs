@@ -39,7 +39,7 @@ const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 fn warnings(claim: &Field<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     let annotations = claim.child("metadata").child("annotations");
-    if annotations.child(CLASS_ANNOTATION).is_set() {
+    if annotations.has(CLASS_ANNOTATION) {
         warnings.push(format!(
             "{}: deprecated since v1.8; use \"storageClassName\" attribute instead",
             annotations.path.key(CLASS_ANNOTATION)
@@ -105,7 +105,7 @@ pub(super) fn validate_spec(errors: &mut Errors, spec: &Field<'_>) {
     if modes.is_empty() {
         errors.required(&modes.path, "at least 1 access mode is required");
     }
-    if spec.child("selector").is_set() {
+    if spec.has("selector") {
         errors.validate_label_selector(&spec.child("selector"));
     }
     validate_access_modes(errors, &modes);
@@ -209,7 +209,7 @@ fn validate_update(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
         value::copy_field(&mut allowed, spec.value, "volumeName");
     }
     // A claim without a class may get the default class later.
-    if !before.child("storageClassName").is_set() {
+    if !before.has("storageClassName") {
         value::copy_field(&mut allowed, spec.value, "storageClassName");
     }
     if bound {
@@ -221,7 +221,7 @@ fn validate_update(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
     let attributes = spec.child("volumeAttributesClassName");
     if attributes.is_empty()
         && attributes.value != before.child("volumeAttributesClassName").value
-        && old.child("status").child("currentVolumeAttributesClassName").is_set()
+        && old.child("status").has("currentVolumeAttributesClassName")
     {
         let to = if attributes.is_set() { "empty string" } else { "nil" };
         let detail = format!(

@@ -70,7 +70,7 @@ fn all_containers<'a>(spec: &Field<'a>) -> impl Iterator<Item = Field<'a>> + use
 
 /// Validates the spec of a pod, whose metadata is `pod`, or of a pod template.
 fn validate_pod_spec(errors: &mut Errors, spec: &Field<'_>, pod: Option<&Field<'_>>) {
-    if !spec.child("terminationGracePeriodSeconds").is_set() {
+    if !spec.has("terminationGracePeriodSeconds") {
         errors.required(&spec.child("terminationGracePeriodSeconds").path, "");
     }
     let volumes = volumes::validate(errors, &spec.child("volumes"), pod);
@@ -262,7 +262,7 @@ fn validate_scalar_fields(errors: &mut Errors, spec: &Field<'_>) {
     let class = spec.child("priorityClassName");
     errors.validate_optional_format(&class, names::dns1123_subdomain);
     errors.validate_format_if_set(&spec.child("runtimeClassName"), names::dns1123_subdomain);
-    if spec.child("preemptionPolicy").is_set() {
+    if spec.has("preemptionPolicy") {
         errors.validate_required_enum(&spec.child("preemptionPolicy"), PREEMPTION_POLICIES);
     }
 }

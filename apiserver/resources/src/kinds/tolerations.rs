@@ -29,7 +29,7 @@ pub(super) fn validate(errors: &mut Errors, tolerations: &Field<'_>) {
                           values and all keys\"";
             errors.invalid(&operator.path, operator.text(), detail);
         }
-        if toleration.child("tolerationSeconds").is_set() && effect.text() != "NoExecute" {
+        if toleration.has("tolerationSeconds") && effect.text() != "NoExecute" {
             let detail = "effect must be 'NoExecute' when `tolerationSeconds` is set";
             errors.invalid(&effect.path, effect.text(), detail);
         }

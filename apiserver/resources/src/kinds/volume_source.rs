@@ -98,7 +98,7 @@ pub(super) fn validate_nfs(errors: &mut Errors, source: &Field<'_>) {
 pub(super) fn iscsi_portal_error(volume: &str, source: &Field<'_>) -> Option<&'static str> {
     let portal = source.child("targetPortal").text();
     let is_too_long = volume.len() + 1 + portal.len() > ISCSI_PORTAL_BYTES_MAX;
-    (source.child("initiatorName").is_set() && is_too_long).then_some(ISCSI_PORTAL)
+    (source.has("initiatorName") && is_too_long).then_some(ISCSI_PORTAL)
 }
 
 /// Checks names such as `iqn.2001-04.com.example:storage`, `eui.` with 16 digits and `naa.` with 32.

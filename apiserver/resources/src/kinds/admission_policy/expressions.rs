@@ -46,7 +46,7 @@ pub(super) fn validate(errors: &mut Errors, policy: &Field<'_>) {
 /// Validates match conditions and variables, which all policies have, and returns the variables of
 /// the other expressions.
 pub(super) fn validate_variables(errors: &mut Errors, spec: &Field<'_>) -> Scopes {
-    let messages = Scope::new(spec.child("paramKind").is_set());
+    let messages = Scope::new(spec.has("paramKind"));
     let mut scopes = Scopes { expressions: messages.clone().with_authorizer(), messages };
     validate_conditions(errors, &spec.child("matchConditions"), &scopes.expressions);
     let variables = spec.child("variables");

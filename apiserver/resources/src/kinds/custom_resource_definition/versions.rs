@@ -42,7 +42,7 @@ pub(super) fn validate(errors: &mut Errors, spec: &Field<'_>) {
         }
         let is_repeated = |field: &str| index > 0 && is_common(field);
         let subresources = version.child("subresources");
-        let has_status = subresources.child("status").is_set();
+        let has_status = subresources.has("status");
         if !schema.is_null() && !is_repeated("schema") {
             let path = path(&version, "schema", "validation").child("openAPIV3Schema");
             errors.extend(definition::validate_schema(schema, has_status, &path));

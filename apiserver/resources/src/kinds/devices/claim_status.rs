@@ -72,7 +72,7 @@ pub(super) fn validate_update(errors: &mut Errors, new: &Field<'_>, old: &Field<
         if !allocation.is_set() {
             let detail = "may not be specified when `allocated` is not set";
             errors.forbidden(&consumers.path, detail);
-        } else if new.child("metadata").child("deletionTimestamp").is_set() {
+        } else if new.child("metadata").has("deletionTimestamp") {
             let before = old_status.child("reservedFor");
             let is_new = |one: &Field<'_>| !before.items().any(|known| known.value == one.value);
             if consumers.items().any(|consumer| is_new(&consumer)) {

@@ -103,7 +103,7 @@ fn validate_attribute(errors: &mut Errors, attribute: &Field<'_>) {
         }
     }
     let kinds = ["int", "bool", "string", "version"];
-    let shown = match kinds.iter().filter(|kind| attribute.child(kind).is_set()).count() {
+    let shown = match kinds.iter().filter(|kind| attribute.has(kind)).count() {
         0 => "".into(),
         1 => return,
         _ => go_struct::go_value(attribute.value, ATTRIBUTE),

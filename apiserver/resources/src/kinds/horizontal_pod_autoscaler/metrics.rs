@@ -38,14 +38,14 @@ fn validate_metrics(errors: &mut Errors, metrics: &Field<'_>) {
             errors.required(&kind.path, "must specify a metric source type");
         }
         errors.validate_enum(&kind, &SOURCE_TYPES);
-        let given = || SOURCES.into_iter().filter(|(_, field)| metric.child(field).is_set());
+        let given = || SOURCES.into_iter().filter(|(_, field)| metric.has(field));
         // Upstream validates only the first source that is set.
         if let Some((name, field)) = given().next() {
             validate_source(errors, name, &metric.child(field));
         }
         let named_source = SOURCES.into_iter().find(|(name, _)| *name == kind.text());
         match named_source {
-            Some((_, field)) if !metric.child(field).is_set() => {
+            Some((_, field)) if !metric.has(field) => {
                 let detail = "must populate information for the given metric source";
                 errors.required(&metric.child(field).path, detail);
             }

@@ -41,11 +41,7 @@ pub(in crate::kinds) fn set_pod_failure_policy_defaults(spec: &mut Value) {
 
 /// The allowed values of `podReplacementPolicy`.
 pub(super) fn allowed_replacement_policies(spec: &Field<'_>) -> &'static [&'static str] {
-    if spec.child("podFailurePolicy").is_set() {
-        &["Failed"]
-    } else {
-        &["Failed", "TerminatingOrFailed"]
-    }
+    if spec.has("podFailurePolicy") { &["Failed"] } else { &["Failed", "TerminatingOrFailed"] }
 }
 
 pub(super) fn validate(errors: &mut Errors, spec: &Field<'_>) {
@@ -81,7 +77,7 @@ fn validate_required_enum(errors: &mut Errors, field: &Field<'_>, known: &[&str]
 fn validate_failure_rule(errors: &mut Errors, spec: &Field<'_>, rule: &Field<'_>) {
     let action = rule.child("action");
     validate_required_enum(errors, &action, &["Count", "FailIndex", "FailJob", "Ignore"]);
-    if action.text() == "FailIndex" && !spec.child("backoffLimitPerIndex").is_set() {
+    if action.text() == "FailIndex" && !spec.has("backoffLimitPerIndex") {
         let detail = "requires the backoffLimitPerIndex to be set";
         errors.invalid(&action.path, "FailIndex", detail);
     }

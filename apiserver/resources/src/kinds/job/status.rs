@@ -241,12 +241,12 @@ impl Update<'_> {
         if !is_elastic && number(status, "succeeded") < number(before, "succeeded") {
             self.invalid(errors, "succeeded", "cannot decrease the succeeded counter");
         }
-        let is_set = |field: &str| status.child(field).is_set() && before.child(field).is_set();
+        let is_set = |field: &str| status.has(field) && before.has(field);
         if is_set("completionTime") && self.changes("completionTime") {
             self.invalid(errors, "completionTime", "field is immutable");
         }
         let resumes = is(before, "Suspended") && has(status, "Suspended", "False");
-        if before.child("startTime").is_set()
+        if before.has("startTime")
             && self.changes("startTime")
             && !resumes
             && !self.spec("suspend").is_true()

@@ -61,7 +61,7 @@ fn is_template_mutable(job: &Field<'_>) -> bool {
         condition.child("type").text() == "Suspended" && condition.child("status").text() == "True"
     });
     job.child("spec").child("suspend").is_true()
-        && (!status.child("startTime").is_set() || is_suspended)
+        && (!status.has("startTime") || is_suspended)
         && status.child("active").number().unwrap_or_default() == 0
 }
 

@@ -71,7 +71,7 @@ pub(super) fn validate(errors: &mut Errors, spec: &Field<'_>) {
         }
         found = true;
         validate_source(errors, &source);
-        if *name == "local" && !spec.child("nodeAffinity").is_set() {
+        if *name == "local" && !spec.has("nodeAffinity") {
             let detail = "Local volume requires node affinity";
             errors.required(&spec.child("nodeAffinity").path, detail);
         }

@@ -78,8 +78,8 @@ fn validate_resize(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
         return errors.forbidden(&new.path, "static pods cannot be resized");
     }
     let statuses = old.child("status").child("containerStatuses");
-    let running = statuses.items().find(|status| status.child("state").child("running").is_set());
-    if running.is_some_and(|status| !status.child("resources").is_set()) {
+    let running = statuses.items().find(|status| status.child("state").has("running"));
+    if running.is_some_and(|status| !status.has("resources")) {
         errors.forbidden(&spec.path, "Pod running on node without support for resize");
     }
     for list in ["initContainers", "containers"] {
@@ -155,7 +155,7 @@ fn for_each_container(
 
 /// Requests and limits must not be removed.
 fn validate_not_removed(errors: &mut Errors, what: &str, new: &Field<'_>, old: &Field<'_>) {
-    if old.entries().any(|(name, _)| !new.child(name).is_set()) {
+    if old.entries().any(|(name, _)| !new.has(name)) {
         errors.forbidden(&new.path, &format!("{what} cannot be removed"));
     }
 }

@@ -17,7 +17,7 @@ const NODE_INCLUSION_POLICIES: &[&str] = &["Honor", "Ignore"];
 /// Validates node affinity, pod affinity and pod anti-affinity.
 pub(super) fn validate(errors: &mut Errors, affinity: &Field<'_>) {
     let nodes = affinity.child("nodeAffinity");
-    if nodes.child(REQUIRED).is_set() {
+    if nodes.has(REQUIRED) {
         node_selector::validate(errors, &nodes.child(REQUIRED));
     }
     for term in nodes.child(PREFERRED).items() {

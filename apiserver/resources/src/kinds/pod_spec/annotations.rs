@@ -199,9 +199,7 @@ fn app_armor_annotations(pod: &Value) -> Vec<(String, String, Option<Value>)> {
         let name = container.child("name").text();
         let key = format!("{APP_ARMOR_CONTAINER_PREFIX}{name}");
         let annotation = annotations.child(&key);
-        if !annotation.is_set()
-            || container.child("securityContext").child("appArmorProfile").is_set()
-        {
+        if !annotation.is_set() || container.child("securityContext").has("appArmorProfile") {
             continue;
         }
         let field = app_armor_field(annotation.text());
@@ -242,5 +240,5 @@ pub(super) fn app_armor_warning(at: &Path) -> String {
 
 /// Whether this is the mirror pod of a static pod.
 pub(super) fn is_mirror_pod(metadata: &Field<'_>) -> bool {
-    metadata.child("annotations").child(MIRROR_POD_KEY).is_set()
+    metadata.child("annotations").has(MIRROR_POD_KEY)
 }

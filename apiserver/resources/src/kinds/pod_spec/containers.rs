@@ -231,7 +231,7 @@ fn validate_init_container(
         return probes::validate(errors, context, container);
     }
     for field in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
-        if container.child(field).is_set() {
+        if container.has(field) {
             let detail = "may not be set for init containers without restartPolicy=Always";
             errors.forbidden(&container.child(field).path, detail);
         }

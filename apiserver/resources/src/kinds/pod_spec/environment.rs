@@ -95,7 +95,7 @@ fn validate_source(errors: &mut Errors, source: &Field<'_>, has_value: bool) {
     ];
     let mut count = 0;
     for (field, rule) in rules {
-        if source.child(field).is_set() {
+        if source.has(field) {
             count += 1;
             rule(errors, &source.child(field));
         }
@@ -217,7 +217,7 @@ pub(super) fn validate_file_key_volumes(errors: &mut Errors, spec: &Field<'_>) {
         let volumes = spec.child("volumes");
         match volumes.items().find(|volume| volume.child("name").text() == name.text()) {
             None => errors.push(Error::not_found(&name.path, name.text())),
-            Some(volume) if !volume.child("emptyDir").is_set() => {
+            Some(volume) if !volume.has("emptyDir") => {
                 let detail = "referenced volume must be of type emptyDir";
                 errors.invalid(&name.path, name.text(), detail);
             }

@@ -187,7 +187,7 @@ pub(super) fn validate_pod_resources(errors: &mut Errors, context: &PodSpecConte
     if context.spec.child("os").child("name").text() == "windows" {
         return errors.forbidden(&resources.path, "may not be set for a windows pod");
     }
-    if resources.child("claims").is_set() {
+    if resources.has("claims") {
         let detail = "claims may not be set for Resources at pod-level";
         errors.forbidden(&resources.child("claims").path, detail);
     }

@@ -77,7 +77,7 @@ pub(super) fn validate<'a>(
     let pod_name = pod.map_or("", |metadata| metadata.child("name").text());
     let ephemeral_claims: BTreeSet<String> = volumes
         .items()
-        .filter(|volume| !pod_name.is_empty() && volume.child("ephemeral").is_set())
+        .filter(|volume| !pod_name.is_empty() && volume.has("ephemeral"))
         .map(|volume| format!("{pod_name}-{}", volume.child("name").text()))
         .collect();
     let mut valid = BTreeMap::new();
@@ -85,7 +85,7 @@ pub(super) fn validate<'a>(
         let name = volume.child("name");
         let errors_before = errors.iter().len();
         validate_source(errors, &volume, pod.is_some());
-        if volume.child("ephemeral").is_set() && !pod_name.is_empty() && !name.is_empty() {
+        if volume.has("ephemeral") && !pod_name.is_empty() && !name.is_empty() {
             let claim = format!("{pod_name}-{}", name.text());
             for message in names::dns1123_subdomain(&claim) {
                 let detail = format!("PVC name {claim:?}: {message}");

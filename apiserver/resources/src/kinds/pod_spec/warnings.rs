@@ -62,7 +62,7 @@ fn spec_warnings(owner: &Field<'_>, is_template: bool) -> Vec<String> {
     let mut warnings = Vec::new();
     node_label_warnings(&spec, &mut warnings);
     for (key, message) in DEPRECATED_ANNOTATIONS {
-        if pod_annotations.child(key).is_set() {
+        if pod_annotations.has(key) {
             warnings.push(format!("{}: {message}", pod_annotations.path.key(key)));
         }
     }
@@ -141,7 +141,7 @@ fn node_term_warnings(term: &Field<'_>, values_count: bool, warnings: &mut Vec<S
 fn volume_warnings(volumes: &Field<'_>, warnings: &mut Vec<String>) {
     for volume in volumes.items() {
         for (field, shown, since) in DEPRECATED_VOLUMES {
-            if volume.child(field).is_set() {
+            if volume.has(field) {
                 warnings.push(format!("{}: deprecated in {since}", volume.path.child(shown)));
             }
         }
@@ -180,7 +180,7 @@ fn seccomp_annotation_warning(
     profile: &Field<'_>,
     warnings: &mut Vec<String>,
 ) {
-    if pod_annotations.child(key).is_set() && !profile.is_set() {
+    if pod_annotations.has(key) && !profile.is_set() {
         let message = r#"non-functional in v1.27+; use the "seccompProfile" field instead"#;
         warnings.push(format!("{}: {message}", pod_annotations.path.key(key)));
     }
@@ -200,10 +200,7 @@ fn container_warnings(
     // Only templates get this warning here. Pods get it earlier, before their AppArmor annotations
     // are copied to fields.
     let key = format!("{}{name}", annotations::APP_ARMOR_CONTAINER_PREFIX);
-    if is_template
-        && pod_annotations.child(&key).is_set()
-        && !context.child("appArmorProfile").is_set()
-    {
+    if is_template && pod_annotations.has(&key) && !context.has("appArmorProfile") {
         let field = annotations::app_armor_field(pod_annotations.child(&key).text());
         let of_pod = spec.child("securityContext").child("appArmorProfile");
         if !of_pod.is_set() || field.as_ref() != Some(of_pod.value) {
@@ -221,9 +218,8 @@ fn container_warnings(
         let (name, value) = (variable.child("name").text(), variable.child("value").text());
         let reference = format!("$({name})");
         // A value that extends the previous definition is intended.
-        let extends = !variable.child("valueFrom").is_set()
-            && value != reference
-            && value.contains(&reference);
+        let extends =
+            !variable.has("valueFrom") && value != reference && value.contains(&reference);
         if !seen.insert(name) && !extends {
             warnings.push(format!(
                 "{}: hides previous definition of {name:?}, which may be dropped when using apply",

@@ -46,7 +46,7 @@ pub(super) fn validate_os(errors: &mut Errors, spec: &Field<'_>) {
         "linux" => {
             let contexts = all_containers(spec).map(|container| container.child("securityContext"));
             for context in std::iter::once(spec.child("securityContext")).chain(contexts) {
-                if context.child("windowsOptions").is_set() {
+                if context.has("windowsOptions") {
                     let detail = "windows options cannot be set for a linux pod";
                     errors.forbidden(&context.child("windowsOptions").path, detail);
                 }

@@ -12,7 +12,7 @@ pub(super) fn service_warnings(service: &Field<'_>) -> Vec<String> {
     let named = kind.text() == "ExternalName";
     let headless = kind.text() == "ClusterIP" && spec.child("clusterIP").text() == "None";
     let mut warnings = Vec::new();
-    if service.child("metadata").child("annotations").child(TOPOLOGY_AWARE_HINTS).is_set() {
+    if service.child("metadata").child("annotations").has(TOPOLOGY_AWARE_HINTS) {
         warnings.push(format!(
             "annotation {TOPOLOGY_AWARE_HINTS} is deprecated, please use {TOPOLOGY_MODE} instead"
         ));

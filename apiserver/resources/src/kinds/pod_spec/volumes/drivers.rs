@@ -31,7 +31,7 @@ pub(super) fn validate_iscsi(errors: &mut Errors, source: &Field<'_>) {
 
 /// The reference to a Secret may be absent, but must have a name.
 fn validate_secret_ref(errors: &mut Errors, source: &Field<'_>) {
-    if source.child("secretRef").is_set() {
+    if source.has("secretRef") {
         errors.require_fields(&source.child("secretRef"), &["name"]);
     }
 }
