@@ -45,6 +45,9 @@ const REFILL: Duration = Duration::from_secs(300);
 /// The timeout for writing an Event to an overloaded server. The Event is then dropped in favour of
 /// other requests.
 const WRITE_MAX: Duration = Duration::from_secs(15);
+/// After an overloaded server has refused an Event, a writer sends only warnings for this long. A pod's
+/// Events come in a burst, and each refusal would cost the server a request.
+const QUIET_AFTER_REFUSAL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(missing_docs, reason = "the names are Kubernetes'")]
@@ -142,6 +145,7 @@ impl Recorder {
                 source: source.clone(),
                 known: EventCache::default(),
                 limits: Limits::default(),
+                quiet_until: Instant::now(),
             };
             let receiver = receiver.clone();
             async move { writer.run(&mut *receiver.lock().await).await }
@@ -156,13 +160,15 @@ struct Writer {
     source: EventSource,
     known: EventCache,
     limits: Limits,
+    quiet_until: Instant,
 }
 
 impl Writer {
     async fn run(&mut self, receiver: &mut mpsc::Receiver<Box<Occurrence>>) {
         while let Some(occurrence) = receiver.recv().await {
             let now = Timestamp::now();
-            if !self.limits.allow(&occurrence.regarding, Instant::now()) {
+            let is_shed = occurrence.kind == EventType::Normal && Instant::now() < self.quiet_until;
+            if is_shed || !self.limits.allow(&occurrence.regarding, Instant::now()) {
                 continue;
             }
             if timeout(WRITE_MAX, Box::pin(self.write(*occurrence, now))).await.is_err() {
@@ -178,7 +184,7 @@ impl Writer {
                 Ok(_) => return,
                 // It expired: write a new one.
                 Err(error) if error.is_not_found() => {}
-                Err(error) => return dropped(&occurrence, &error),
+                Err(error) => return self.give_up(&occurrence, &error),
             }
         }
         let event = self.event(&occurrence, now);
@@ -186,7 +192,7 @@ impl Writer {
             Ok(_) => self.known.insert(occurrence, ObjectKey::from_object(&event)),
             // Expected: nothing can be created in a namespace that is being deleted.
             Err(error) if error.is_forbidden() || error.is_not_found() => {}
-            Err(error) => dropped(&occurrence, &error),
+            Err(error) => self.give_up(&occurrence, &error),
         }
     }
 
@@ -220,15 +226,18 @@ impl Writer {
         event.reporting_instance = self.source.host.clone();
         event
     }
-}
 
-fn dropped(occurrence: &Occurrence, error: &crate::Error) {
-    tracing::debug!(
-        reason = occurrence.reason,
-        object = %occurrence.regarding.key,
-        "Event not written: {}",
-        error_chain(error)
-    );
+    fn give_up(&mut self, occurrence: &Occurrence, error: &crate::Error) {
+        if matches!(error, crate::Error::Api { code: 429, .. }) {
+            self.quiet_until = Instant::now() + QUIET_AFTER_REFUSAL;
+        }
+        tracing::debug!(
+            reason = occurrence.reason,
+            object = %occurrence.regarding.key,
+            "Event not written: {}",
+            error_chain(error)
+        );
+    }
 }
 
 /// Events that were written. The oldest are forgotten first.

@@ -334,3 +334,30 @@ async fn a_node_waits_for_a_late_server_and_takes_all_requests_from_a_silent_one
         cluster.tasks.stop().await;
     }
 }
+
+#[tokio::test]
+async fn nodes_that_have_gathered_on_one_server_spread_within_minutes() {
+    let cluster = Cluster::new();
+    let servers = [cluster.server("crowded").await.0, cluster.server("empty").await.0];
+    let nodes = [(); 32].map(|()| cluster.steered(servers));
+    for (_, standings) in &nodes {
+        standings
+            .send_replace(servers.map(|server| (server.to_string(), Standing::Answering)).into());
+    }
+    let mut moved = Vec::new();
+    for _ in 0..60 {
+        let mut count = 0;
+        for (client, _) in &nodes {
+            let answer = client.get::<ConfigMap>("a", "x").await.unwrap();
+            count += usize::from(answer.metadata.name.unwrap() == "empty");
+        }
+        moved.push(count);
+        // The clock runs between its jumps, or requests on real sockets would time out.
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(10)).await;
+        tokio::time::resume();
+    }
+    assert_eq!(moved[2], 0, "{moved:?}");
+    assert!(moved.is_sorted() && (2..=30).contains(&moved[59]), "{moved:?}");
+    cluster.tasks.stop().await;
+}

@@ -1,4 +1,7 @@
-use std::{convert::Infallible, future::pending};
+use std::{
+    convert::Infallible,
+    future::{pending, ready},
+};
 
 use http::{Request, Response};
 
@@ -68,5 +71,27 @@ async fn an_event_that_waits_too_long_gives_way_to_the_next() {
         recorder.record(occurrence(message).regarding, EventType::Normal, "Pulled", message);
     }
     assert_eq!([sent.recv().await, sent.recv().await], [Some(0), Some(15)]);
+    tasks.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_warnings_follow_an_event_that_an_overloaded_server_has_refused() {
+    let (send, sent) = mpsc::channel(8);
+    let overloaded = tower::service_fn(move |_: Request<Body>| {
+        send.try_send(()).unwrap();
+        ready(Response::builder().status(429).body(Body::empty()))
+    });
+    let tasks = Tasks::new();
+    let recorder = EventRecorder::start(Client::new(overloaded), "kubelet", "n", &tasks);
+    for (kind, seconds, requests) in [
+        (EventType::Normal, 1, 1),
+        (EventType::Normal, 0, 1),
+        (EventType::Warning, 2, 2),
+        (EventType::Normal, 0, 3),
+    ] {
+        recorder.record(occurrence("x").regarding, kind, "Pulled", "x");
+        tokio::time::sleep(Duration::from_millis(1_000 * seconds + 10)).await;
+        assert_eq!(sent.len(), requests);
+    }
     tasks.stop().await;
 }
