@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
     sync::mpsc,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
@@ -50,6 +50,9 @@ type C = TypeConfig;
 
 /// How long opening a stream may take, including a new connection.
 const STREAM_SETUP_MAX: Duration = Duration::from_secs(2);
+/// The longest pause between two snapshots for a member that answers no heartbeat in time.
+const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
+const SILENCE_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// The connection to a member for one class of traffic.
 pub(crate) struct Connection {
@@ -194,6 +197,15 @@ impl Connection {
         self.peers.check_answer(before, answer).map_err(|status| rpc_error(&status))
     }
 
+    async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<Frame, Status> {
+        let index = snapshot.meta.last_log_id.map_or(0, |id| id.index);
+        tracing::info!(member = %self.to, index, "sending a snapshot");
+        let held = self.peers.held_files(self.to).await;
+        let frames = Outgoing::new(snapshot::send(vote, snapshot, held, self.peers.pace()));
+        let call = self.address_call()?;
+        self.peers.transport().upload(call, UploadMethod::InstallSnapshot, frames).await
+    }
+
     async fn open_heartbeat_stream(&self, call: Call) -> Result<HeartbeatStream, Status> {
         let (questions, frames) = mpsc::channel(1);
         let frames = Outgoing::new(ReceiverStream::new(frames));
@@ -320,12 +332,15 @@ impl RaftNetworkV2<C> for Connection {
         let unreachable = |status: Status| {
             StreamingError::Unreachable(Unreachable::from_string(status.message()))
         };
-        let (member, index) = (self.to, snapshot.meta.last_log_id.map_or(0, |id| id.index));
-        tracing::info!(%member, index, "sending a snapshot");
-        let held = self.peers.held_files(self.to).await;
-        let frames = Outgoing::new(snapshot::send(vote, snapshot, held, self.peers.pace()));
-        let call = self.address_call().map_err(unreachable)?;
-        let sent = self.peers.transport().upload(call, UploadMethod::InstallSnapshot, frames);
+        let sent = async {
+            let answer = self.send_snapshot(vote, snapshot).await;
+            // openraft takes a new snapshot for each attempt, and that flushes the whole state.
+            let deadline = Instant::now() + SNAPSHOT_PAUSE_MAX;
+            while answer.is_err() && self.peers.is_silent(self.to) && Instant::now() < deadline {
+                sleep(SILENCE_CHECK_EVERY).await;
+            }
+            answer
+        };
         tokio::select! { biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
             answer = sent => {

@@ -151,6 +151,11 @@ impl Peers {
         }
     }
 
+    /// Whether a member has missed so many heartbeats that it counts as unreachable.
+    pub(super) fn is_silent(&self, member: MemberId) -> bool {
+        self.0.missed_heartbeats.lock().get(&member).is_some_and(|missed| *missed >= MISSED_MAX)
+    }
+
     pub(crate) fn acknowledgements(&self) -> &Acknowledgements {
         &self.0.acknowledgements
     }

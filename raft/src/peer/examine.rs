@@ -50,9 +50,10 @@ pub(crate) struct LeaderStatus {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MemberHealth {
-    /// The 99th percentile of the log's fsyncs over the last seconds, or a longer recent stall.
+    /// The 99th percentile of the log's fsyncs over the last seconds, or the mean of rare but long
+    /// ones, or a longer recent stall.
     pub(crate) fsync_p99: Duration,
-    /// Whether fsyncs are repeatedly late.
+    /// Whether most fsyncs are late, or the late ones take seconds together.
     pub(crate) slow: bool,
     /// Free space on the disk of the data directory.
     pub(crate) space: SpaceLevel,

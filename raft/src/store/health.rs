@@ -118,6 +118,12 @@ pub(super) async fn run(
             continue;
         }
         inner.query_voters(&mut voters).await;
+        // A predecessor that has died or restarts did not leave because of the work of leading.
+        if slow_leader_heard.is_some_and(|at| at.elapsed() < LEADER_STATUS_MAX)
+            && voters.values().any(|voter| !voter.responds)
+        {
+            slow_leader_heard = None;
+        }
         let own = inner.health.own();
         inner.decide_on_puts(&own, &voters);
         let since = last_handover.map(|at| at.elapsed());

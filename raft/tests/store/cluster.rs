@@ -372,6 +372,37 @@ async fn member_far_behind_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn snapshots_for_a_stopped_member_pause_until_it_is_back() {
+    let lab = Lab::new();
+    let mut nodes = three(&lab).await;
+    let follower = (leader_of(&nodes, None).await + 1) % 3;
+    let stopped = nodes.remove(follower).stop().await;
+    let leader = &nodes[leader_of(&nodes, None).await];
+    for round in 0..10 {
+        leader.store.txn(put("k", &round.to_string())).await.unwrap();
+    }
+    leader.store.snapshot_and_purge().await.unwrap();
+    let snapshots = leader.directory.path().join("snapshots");
+    let changed_at = || std::fs::metadata(&snapshots).unwrap().modified().unwrap();
+    eventually("no more snapshots are taken", async || {
+        let before = changed_at();
+        tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+        changed_at() == before
+    })
+    .await;
+
+    let before_return = changed_at();
+    let returned = Node::reopen(stopped).await;
+    eventually("a snapshot is taken", async || changed_at() != before_return).await;
+    returned.store.ready().await.unwrap();
+    let at = returned.store.read_index().await.unwrap();
+    let expected = leader.store.hash(Some(at)).await.unwrap();
+    assert_eq!(returned.store.hash(Some(at)).await.unwrap(), expected);
+    nodes.push(returned);
+    stop(nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn peer_with_a_foreign_certificate_is_refused() {
     let lab = Lab::new();
     let other = Lab::new();

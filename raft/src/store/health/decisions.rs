@@ -7,7 +7,8 @@ use crate::{disk::SpaceLevel, peer::MemberHealth, types::MemberId};
 /// How long a member waits between two handovers: the successor may be no better.
 const HANDOVER_PAUSE: Duration = Duration::from_secs(60);
 /// With fsyncs that are longer than this, a cluster hardly works, and any successor is worth a try.
-const FSYNC_BEARABLE_MAX: Duration = Duration::from_millis(1_500);
+/// Percentiles are rounded up to powers of two, so this is one.
+const FSYNC_BEARABLE_MAX: Duration = Duration::from_millis(1_024);
 
 /// What a leader knows of another voter.
 #[derive(Clone, Copy, Debug, Default)]

@@ -108,7 +108,9 @@ impl Inner {
             let room = space.available.saturating_sub(space.reserve(reserve));
             database.quota_bytes.set(bytes.saturating_add_unsigned(room));
         }
-        metrics.fsync_p99_seconds.set(fsyncs.p99.as_secs_f64());
+        // Alerts and the doctor must also see a disk that is slow by few but long fsyncs.
+        let shown = if fsyncs.is_slow { fsyncs.tail } else { fsyncs.p99 };
+        metrics.fsync_p99_seconds.set(shown.as_secs_f64());
         metrics.disk_full.set(level as i64);
         metrics.corrupt.set(i64::from(corrupt));
         *self.health.own.lock() = now;
