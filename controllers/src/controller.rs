@@ -94,6 +94,9 @@ pub trait Controller: Send + Sync + 'static {
     /// Adds the keys to reconcile when the failure detector's verdict on a node changes.
     fn wake_by_verdict(&self, _cache: &ClusterCache, _node: &str, _keys: &mut Keys) {}
 
+    /// Forgets what it has concluded from changes, because another leader may have made them.
+    fn begin_term(&self) {}
+
     /// Adds all keys, after a change of the leader.
     fn all(&self, cache: &ClusterCache, keys: &mut Keys);
 
@@ -112,6 +115,7 @@ pub trait Controller: Send + Sync + 'static {
         BTreeSet::new()
     }
 
-    /// What to do next. A pure function: equal arguments give equal plans.
+    /// What to do next. A pure function: equal arguments give equal plans, unless the controller
+    /// remembers changes within a term.
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan;
 }

@@ -6,20 +6,25 @@
 //! shows the writes of the last, and the writes of a former leader are refused by its fence.
 //!
 //! Services with a `loadBalancerClass`, and those to which another controller has given an address,
-//! are not touched.
+//! are not touched. A Service that another controller wants later is left to it ([`rivals`]).
 
 mod nodes;
 mod outcome;
 mod pool;
+mod rivals;
 
-use std::{cmp::Reverse, sync::Arc};
+use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Node, Service};
 use kontiki_api::{
     Object,
     load_balancer::{ADDRESSES_ANNOTATION, FINALIZER, FROM_NODES, FROM_POOL},
+    time::elapsed,
 };
+use kontiki_json::json;
+use tokio::time::Instant;
 
+use self::rivals::Rivals;
 use crate::{
     AddressRange, Options,
     action::{Action, Concurrency, Context, EventNote, Plan},
@@ -30,14 +35,22 @@ use crate::{
 
 /// Maximum number of Services that one plan changes.
 const BATCH_MAX: usize = 100;
+/// The annotation of a Service that is left to another controller, even while it has no address.
+const LEFT_ANNOTATION: &str = "kontiki.dev/other-load-balancer";
+/// How long a new Service is left alone in a cluster where another controller gives addresses.
+const HEAD_START: Duration = Duration::from_secs(5);
 
 pub(crate) struct LoadBalancerController {
     pool: Vec<AddressRange>,
+    rivals: Rivals,
 }
 
 impl LoadBalancerController {
     pub(crate) fn new(options: &Options) -> LoadBalancerController {
-        LoadBalancerController { pool: options.load_balancer_pool.clone() }
+        LoadBalancerController {
+            pool: options.load_balancer_pool.clone(),
+            rivals: Rivals::default(),
+        }
     }
 }
 
@@ -64,6 +77,14 @@ impl Controller for LoadBalancerController {
             Change::Service(delta)
                 if delta.sides().any(|service| wants_balancer(service) || is_managed(service)) =>
             {
+                let is_ours = |address: std::net::IpAddr| {
+                    self.pool.iter().any(|range| range.contains(address))
+                        || cache
+                            .nodes
+                            .iter()
+                            .any(|node| nodes::all_addresses(node).contains(&address))
+                };
+                self.rivals.observe(delta, is_ours, Instant::now());
                 keys.extend(delta.new.map(Key::from_object));
                 keys.insert(all_addresses());
             }
@@ -83,6 +104,10 @@ impl Controller for LoadBalancerController {
         }
     }
 
+    fn begin_term(&self) {
+        self.rivals.clear();
+    }
+
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let services = cache.services.iter();
         let balanced = services.filter(|service| wants_balancer(service) || is_managed(service));
@@ -92,12 +117,23 @@ impl Controller for LoadBalancerController {
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
         if *key == all_addresses() {
-            return plan_addresses(&self.pool, cache, context);
+            return plan_addresses(self, cache, context);
         }
-        match cache.services.get(key) {
-            Some(service) => plan_service(&self.pool, service),
-            None => Plan::nothing("it does not exist"),
+        let Some(service) = cache.services.get(key) else {
+            return Plan::nothing("it does not exist");
+        };
+        if is_managed(service)
+            && wants_balancer(service)
+            && let Some(interference) = self.rivals.interference(service)
+        {
+            return step_back(service, interference);
         }
+        if let Some(remaining) = head_start(cache, service, context) {
+            let mut plan = Plan::nothing("another controller may give it an address");
+            plan.recheck(remaining);
+            return plan;
+        }
+        plan_service(&self.pool, service)
     }
 }
 
@@ -120,6 +156,10 @@ fn is_managed(service: &Service) -> bool {
     source(service).is_some()
 }
 
+fn is_left_to_other(service: &Service) -> bool {
+    service.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(LEFT_ANNOTATION))
+}
+
 fn ingress(service: &Service) -> &[LoadBalancerIngress] {
     let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     status.and_then(|status| status.ingress.as_deref()).unwrap_or_default()
@@ -130,12 +170,22 @@ fn plan_service(pool: &[AddressRange], service: &Service) -> Plan {
     if !wants_balancer(service) {
         return if is_managed(service) {
             clean_up(service)
+        } else if is_left_to_other(service) && !service.is_deleting() {
+            let mut plan = Plan::default();
+            plan.then([Action::patch_object(
+                service,
+                &json!({"annotations": {LEFT_ANNOTATION: null}}),
+            )]);
+            plan
         } else {
             Plan::nothing("it needs no load balancer from here")
         };
     }
     let has_address = !ingress(service).is_empty();
     let wanted = match source(service) {
+        None if is_left_to_other(service) => {
+            return Plan::nothing("it is left to another controller");
+        }
         None if has_address => {
             return Plan::nothing("another controller has given it an address");
         }
@@ -155,6 +205,39 @@ fn plan_service(pool: &[AddressRange], service: &Service) -> Plan {
     let mut plan = Plan::default();
     let note = EventNote::normal(service, "EnsuringLoadBalancer", "Ensuring load balancer");
     plan.then(Action::update(service, &updated).map(|action| action.note(note)));
+    plan
+}
+
+/// Returns how long a new Service has yet to wait for another controller. Without this, clients
+/// and DNS records could get an address that is replaced a moment later.
+fn head_start(cache: &ClusterCache, service: &Service, context: Context<'_>) -> Option<Duration> {
+    if !wants_balancer(service) || is_managed(service) || !ingress(service).is_empty() {
+        return None;
+    }
+    let age = elapsed(service.metadata.creation_timestamp.as_ref()?.0, context.now);
+    let is_foreign = |other: &Arc<Service>| {
+        wants_balancer(other) && !is_managed(other) && !ingress(other).is_empty()
+    };
+    (age < HEAD_START && cache.services.iter().any(is_foreign)).then(|| HEAD_START - age)
+}
+
+/// Leaves a Service to another controller, with the addresses that it has.
+fn step_back(service: &Service, interference: &str) -> Plan {
+    let mut released = service.clone();
+    if let Some(status) = &mut released.status {
+        outcome::remove_condition(status);
+    }
+    let annotations = released.metadata.annotations.get_or_insert_default();
+    annotations.remove(ADDRESSES_ANNOTATION);
+    annotations.insert(LEFT_ANNOTATION.to_owned(), "true".to_owned());
+    if let Some(finalizers) = &mut released.metadata.finalizers {
+        finalizers.retain(|finalizer| finalizer != FINALIZER);
+    }
+    let message = format!("Kontiki leaves this Service to another controller: {interference}");
+    let note = EventNote::normal(service, "LeftToOtherController", message);
+    let marks = Action::update(service, &released).map(|action| action.note(note));
+    let mut plan = Plan::default();
+    plan.then(Action::update_status(service, &released).into_iter().chain(marks));
     plan
 }
 
@@ -184,7 +267,12 @@ fn clean_up(service: &Service) -> Plan {
 }
 
 /// Plans the addresses of all Services that were taken over.
-fn plan_addresses(pool: &[AddressRange], cache: &ClusterCache, context: Context<'_>) -> Plan {
+fn plan_addresses(
+    controller: &LoadBalancerController,
+    cache: &ClusterCache,
+    context: Context<'_>,
+) -> Plan {
+    let LoadBalancerController { pool, rivals } = controller;
     let all = cache.services.iter().filter(|service| wants_balancer(service));
     let mut managed: Vec<&Arc<Service>> = all.filter(|service| is_managed(service)).collect();
     if managed.is_empty() {
@@ -199,8 +287,13 @@ fn plan_addresses(pool: &[AddressRange], cache: &ClusterCache, context: Context<
     let (own, shared): (Vec<_>, Vec<_>) = managed.iter().partition(is_from_pool);
     let mut plan = Plan::default();
     let assigned = pool::assign(pool, cache, &own).into_iter().chain(nodes::assign(cache, &shared));
-    let actions =
-        assigned.filter_map(|(service, outcome)| outcome.action(service, context, &mut plan));
+    let uncontested = assigned.filter(|(service, _)| rivals.interference(service).is_none());
+    let actions = uncontested.filter_map(|(service, outcome)| {
+        let addresses = outcome.addresses();
+        let action = outcome.action(service, context, &mut plan)?;
+        rivals.expect(service, addresses?);
+        Some(action)
+    });
     let actions: Vec<Action> = actions.take(BATCH_MAX).collect();
     plan.step(actions, Concurrency::Together);
     plan

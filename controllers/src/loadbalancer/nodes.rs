@@ -42,7 +42,7 @@ pub(super) fn is_local(service: &Service) -> bool {
     spec.is_some_and(|spec| spec.external_traffic_policy.as_deref() == Some("Local"))
 }
 
-fn all_addresses(node: &Node) -> Vec<IpAddr> {
+pub(super) fn all_addresses(node: &Node) -> Vec<IpAddr> {
     ["ExternalIP", "InternalIP"].into_iter().flat_map(|kind| addresses_of(node, kind)).collect()
 }
 

@@ -33,6 +33,14 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
+    /// The addresses that are written, if anything is.
+    pub(super) fn addresses(&self) -> Option<Vec<IpAddr>> {
+        match self {
+            Outcome::Addresses(kept) | Outcome::Problem { kept, .. } => Some(kept.clone()),
+            Outcome::Unchanged(_) => None,
+        }
+    }
+
     /// The write of the status, with its Event; `None` if the status is right.
     pub(super) fn action(
         self,

@@ -1,5 +1,7 @@
 //! Which Service gets which addresses, as text.
 
+mod rivals;
+
 use std::collections::BTreeSet;
 
 use expect_test::{Expect, expect};

@@ -61,6 +61,7 @@ impl ControllerLoop {
         self.failures.lock().clear();
         self.unconfirmed.lock().clear();
         self.emitted_events.lock().clear();
+        self.controller.begin_term();
         self.queue.open();
         let mut keys = Keys::new();
         self.controller.all(cache, &mut keys);

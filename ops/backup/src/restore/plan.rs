@@ -107,6 +107,9 @@ fn is_derived(object: &Value, all: &[Value]) -> bool {
         | ("ReplicaSet", Some("Deployment"))
         | ("Job", Some("CronJob"))
         | (CLAIM | "ResourceClaim", Some("Pod")) => true,
+        ("ConfigMap", _) if meta::name(object) == "cluster-info" => {
+            object["metadata"]["labels"]["app.kubernetes.io/managed-by"] == "kontiki"
+        }
         ("ConfigMap", _) => meta::name(object) == "kube-root-ca.crt",
         ("Endpoints", _) => all.iter().any(|service| {
             kind(service) == "Service"
@@ -139,7 +142,11 @@ fn assigned(object: &Value) -> impl Iterator<Item = &'static str> + use<> {
         "Namespace" => &["/spec", "/metadata/labels/kubernetes.io~1metadata.name"],
         "Deployment" => &["/metadata/annotations/deployment.kubernetes.io~1revision"],
         "Pod" => &["/spec/ephemeralContainers", "/spec/nodeName", "/spec/priority"],
-        "Service" if spec["clusterIP"] != "None" => &["/spec/clusterIP", "/spec/clusterIPs"],
+        "Service" if spec["clusterIP"] != "None" => &[
+            "/metadata/annotations/kontiki.dev~1other-load-balancer",
+            "/spec/clusterIP",
+            "/spec/clusterIPs",
+        ],
         "Secret" if object["type"] == "kubernetes.io/service-account-token" => {
             &["/data", "/metadata/annotations/kubernetes.io~1service-account.uid"]
         }

@@ -13,6 +13,8 @@ use super::{
     report::{Cause, Explanation, name, reason_and_message},
 };
 
+const LEFT_ANNOTATION: &str = "kontiki.dev/other-load-balancer";
+
 pub(super) fn explain(facts: &Facts, service: &Value) -> Explanation {
     let (spec, namespace) = (&service["spec"], meta::namespace(service));
     if spec["type"] == "ExternalName" {
@@ -41,6 +43,9 @@ pub(super) fn explain(facts: &Facts, service: &Value) -> Explanation {
         let conditions = items(&service["status"]["conditions"]).iter().map(reason_and_message);
         let remedy = match spec["loadBalancerClass"].as_str() {
             Some(class) => format!("check the controller of the class {class}"),
+            None if meta::annotation(service, LEFT_ANNOTATION).is_some() => {
+                format!("check the controller that took it over, or remove the annotation {LEFT_ANNOTATION}")
+            }
             None => "check that --load-balancer-pool has a free address, or that a ready node can serve it".to_owned(),
         };
         let details = conditions.chain(facts.warnings(service));

@@ -48,6 +48,7 @@ const OF_THE_PRODUCT: &[Row] = &[
     ["losses", "Node", "servers", "How often the node was lost lately, and when it returned.", "failures/failover.md"],
     ["lost-bytes", "PersistentVolume", "servers", "How many bytes the restore of a damaged backup has filled with zeros.", "operate/restore.md"],
     ["name-holder", "Node", "its agent", "The hash of a secret of the machine. No other machine can join under this name.", "operate/nodes.md"],
+    ["other-load-balancer", "Service", "servers", "The Service is left to another controller.", "network/services.md"],
     ["pod-network", "Node", "the node", "The mode of the pod network that the node has set up.", "network/pod-network.md"],
     ["recovering-from", "PersistentVolume", "a recovery", "The lost nodes of a volume that still waits for its data.", "operate/restore.md"],
     ["renewed", "the Secret of an upgrade", "`kontiki upgrade`", "When the command last showed that it still runs.", "operate/upgrade.md"],
