@@ -1,17 +1,18 @@
 //! The table of controllers.
 
 use crate::{
-    Options, attachdetach, certificates, clusterroleaggregation, controller::Controller, cronjob,
-    daemonset, deployment, devicetainteviction, disruption, endpoints, endpointslice,
-    ephemeralvolume, fencing, garbagecollector, horizontalpodautoscaler, ingress, job,
-    loadbalancer, namespace, nodeipam, nodelifecycle, persistentvolume, podgc, protection,
-    replicaset, resourceclaim, respread, serviceaccount, serviceaddresses, statefulset,
+    Options, attachdetach, bootstrapsigner, certificates, clusterroleaggregation,
+    controller::Controller, cronjob, daemonset, deployment, devicetainteviction, disruption,
+    endpoints, endpointslice, ephemeralvolume, fencing, garbagecollector, horizontalpodautoscaler,
+    ingress, job, loadbalancer, namespace, nodeipam, nodelifecycle, persistentvolume, podgc,
+    protection, replicaset, resourceclaim, respread, serviceaccount, serviceaddresses, statefulset,
     tokencleaner, ttlafterfinished, volumeexpansion,
 };
 
 /// All controllers, in alphabetical order of their names.
 pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
     let all: Vec<Box<dyn Controller>> = vec![
+        Box::new(bootstrapsigner::BootstrapSigner::new(options)),
         Box::new(certificates::Approver),
         Box::new(certificates::Cleaner),
         Box::new(certificates::SigningController::new(options)),

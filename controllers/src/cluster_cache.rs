@@ -51,7 +51,9 @@ pub use health::NodeHealth;
 pub use ingress_index::IngressIndex;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-pub(crate) use kept::{ROOT_CA, is_account_token, is_bootstrap_token};
+pub(crate) use kept::{
+    CLUSTER_INFO, PUBLIC_NAMESPACE, ROOT_CA, is_account_token, is_bootstrap_token, secret_text,
+};
 pub use kinds::{
     CSIDriver, Cached, CertificateSigningRequest, Change, ClusterCache, ClusterRole,
     ControllerRevision, CustomResourceDefinition, Endpoints, IPAddress, Kind, KindVisitor,

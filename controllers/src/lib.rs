@@ -16,6 +16,7 @@
 
 pub mod action;
 mod attachdetach;
+mod bootstrapsigner;
 mod builtin;
 mod certificates;
 pub mod cluster_cache;

@@ -60,6 +60,8 @@ pub struct Options {
     /// Addresses for Services of type LoadBalancer. If empty, the Services use the nodes'
     /// addresses.
     pub load_balancer_pool: Vec<AddressRange>,
+    /// The address of the API that moves between the servers.
+    pub virtual_api_address: Option<std::net::SocketAddr>,
     /// The cluster's current keys and certificates.
     pub keys: watch::Receiver<ClusterKeys>,
     /// `--cluster-signing-duration`: how long signed certificates are valid at most.
@@ -126,6 +128,7 @@ impl Default for Options {
             node_cidr_mask_size_ipv6: 64,
             service_cluster_ip_ranges: vec!["10.43.0.0/16".parse().expect("a valid range")],
             load_balancer_pool: Vec::new(),
+            virtual_api_address: None,
             keys: watch::channel(ClusterKeys::default()).1,
             signing_duration: LEAF_LIFETIME,
             renewals: kontiki_client::Renewals::default(),
@@ -137,6 +140,7 @@ impl Default for Options {
 
 /// Short names of controllers, which `--controllers` accepts as well.
 const ALIASES: &[(&str, &str)] = &[
+    ("bootstrapsigner", "bootstrap-signer-controller"),
     ("csrapproving", "certificatesigningrequest-approving-controller"),
     ("csrcleaner", "certificatesigningrequest-cleaner-controller"),
     ("csrsigning", "certificatesigningrequest-signing-controller"),

@@ -1,12 +1,11 @@
 //! Deletes expired bootstrap tokens.
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
 use jiff::Timestamp;
 use kontiki_api::time::elapsed;
 
 use crate::{
     action::{Action, Context, Plan, Target},
-    cluster_cache::{Change, ClusterCache, Key, is_bootstrap_token},
+    cluster_cache::{Change, ClusterCache, Key, Secret, is_bootstrap_token, secret_text},
     controller::{Controller, Keys},
 };
 
@@ -48,12 +47,9 @@ impl Controller for TokenCleaner {
 pub(crate) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp) -> Plan {
     let secret = cache.secrets.get(key).filter(|secret| is_bootstrap_token(secret));
     let Some(secret) = secret else { return Plan::nothing("it does not exist") };
-    let Some(expiration) = secret.field("data")["expiration"].as_str() else {
+    let Some(expiration) = expiration(secret) else {
         return Plan::nothing("it does not expire");
     };
-    let text = STANDARD.decode(expiration).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    // An invalid expiration counts as expired.
-    let expiration = text.and_then(|text| text.trim().parse::<Timestamp>().ok()).unwrap_or(now);
     let mut plan = Plan::default();
     if expiration <= now {
         plan.then([Action::delete(Target::from_object(&**secret))]);
@@ -64,8 +60,16 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, now: Timestamp) -> Plan {
     plan
 }
 
+/// Returns when a token expires. An invalid time counts as long ago.
+pub(crate) fn expiration(token: &Secret) -> Option<Timestamp> {
+    token.field("data")["expiration"].as_str()?;
+    let time = secret_text(token, "expiration").and_then(|text| text.trim().parse().ok());
+    Some(time.unwrap_or(Timestamp::UNIX_EPOCH))
+}
+
 #[cfg(test)]
 mod tests {
+    use base64::{Engine as _, engine::general_purpose::STANDARD};
     use expect_test::{Expect, expect};
 
     use super::*;

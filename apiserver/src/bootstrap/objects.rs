@@ -28,6 +28,7 @@ pub(super) fn all(
     }
     all.push(("networking.k8s.io", "servicecidrs", service_range(options)));
     all.extend(authentication_reader());
+    all.extend(cluster_info_reader());
     if options.has_local_volumes {
         all.push(("storage.k8s.io", "storageclasses", storage_class(default_class)));
     }
@@ -76,6 +77,25 @@ fn authentication_reader() -> [(&'static str, &'static str, Value); 2] {
         "metadata": metadata(&format!("system::{NAME}")),
         "roleRef": {"apiGroup": RBAC, "kind": "Role", "name": NAME},
         "subjects": [user("system:kube-controller-manager"), user("system:kube-scheduler")],
+    });
+    [(RBAC, "roles", role), (RBAC, "rolebindings", binding)]
+}
+
+/// Lets anyone read the ConfigMap with the API's address and CA, as kubeadm does.
+fn cluster_info_reader() -> [(&'static str, &'static str, Value); 2] {
+    const NAME: &str = "kontiki:cluster-info";
+    let metadata = || json!({"name": NAME, "namespace": "kube-public"});
+    let role = json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", "metadata": metadata(),
+        "rules": [{
+            "apiGroups": [""], "resources": ["configmaps"], "verbs": ["get"],
+            "resourceNames": ["cluster-info"],
+        }],
+    });
+    let binding = json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "RoleBinding", "metadata": metadata(),
+        "roleRef": {"apiGroup": RBAC, "kind": "Role", "name": NAME},
+        "subjects": [{"apiGroup": RBAC, "kind": "User", "name": "system:anonymous"}],
     });
     [(RBAC, "roles", role), (RBAC, "rolebindings", binding)]
 }

@@ -96,7 +96,7 @@ async fn many_watchers_get_all_events_of_a_burst_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn anonymous_user_sees_only_health_and_version() {
+async fn anonymous_user_sees_only_health_version_and_cluster_info() {
     let cluster = Cluster::start().await;
     let address = cluster.listen().await;
     for path in ["/livez", "/readyz", "/healthz", "/version"] {
@@ -110,7 +110,11 @@ async fn anonymous_user_sees_only_health_and_version() {
     }
     let (_, status) = ask(&cluster, address, None, "/api", None).await;
     assert_eq!(status["message"], "forbidden: User \"system:anonymous\" cannot get path \"/api\"");
-    // Roles can grant more to anonymous users, such as `cluster-info` in kube-public.
+    for (name, code) in [("/cluster-info", 404), ("/other", 403), ("", 403)] {
+        let path = format!("/api/v1/namespaces/kube-public/configmaps{name}");
+        assert_eq!(ask(&cluster, address, None, &path, None).await.0, code, "{path}");
+    }
+    // Roles can grant more to anonymous users.
     let admin = cluster.admin();
     let rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces/kube-public";
     let role = json!({"metadata": {"name": "info"}, "rules": [
@@ -127,7 +131,7 @@ async fn anonymous_user_sees_only_health_and_version() {
     let mut policy = cluster.server.policy_compiled();
     policy.mark_unchanged();
     admin.create(&format!("{rbac}/rolebindings"), &binding).await.ok();
-    let info = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
+    let info = "/api/v1/namespaces/kube-public/configmaps/other";
     while ask(&cluster, address, None, info, None).await.0 == 403 {
         policy.changed().await.unwrap();
     }

@@ -124,6 +124,7 @@ fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controlle
         node_cidr_mask_size_ipv6: cluster.fixed.node_cidr_mask_size_ipv6,
         service_cluster_ip_ranges: cluster.service_cidr.clone(),
         load_balancer_pool: config.load_balancer_pool.clone(),
+        virtual_api_address: config.vip.map(|vip| (vip, config.api_port).into()),
         signing_duration: config.signing_duration,
         ..config.lifecycle.clone()
     }
