@@ -22,7 +22,7 @@ use kontiki_command::{
 use kontiki_ctl::{apply, delete, describe, drain, get, logs, rollout, scale, uncordon, version};
 use kontiki_envtest as envtest;
 use kontiki_explain::{from_nginx, plan, why};
-use kontiki_host::{doctor, installer, reset, support, tools};
+use kontiki_host::{doctor, installer, reset, support, systemd_watchdog, tools};
 use kontiki_images::command as image;
 use kontiki_membership::commands::{member, node, pod_network, rotate, token};
 use kontiki_upgrade::command as upgrade;
@@ -163,6 +163,10 @@ fn resolve_link(mut words: Vec<OsString>) -> Vec<OsString> {
 }
 
 fn dispatch(verb: Verb) -> Result<ExitCode> {
+    // systemd's timeout is already running, and unpacking the bundled programs may outlast it.
+    if matches!(verb, Verb::Server(_) | Verb::Agent(_)) {
+        systemd_watchdog::start()?;
+    }
     let done = |result: Result<()>| result.map(|()| ExitCode::SUCCESS);
     match verb {
         Verb::Server(arguments) => done(server::run(&arguments)),
@@ -224,6 +228,7 @@ fn daemon(
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
+    systemd_watchdog::observe(runtime.handle());
     let outcome = runtime.block_on(running);
     if drain.has_connections() {
         drain.continue_in_child(|| {

@@ -22,7 +22,7 @@ use crate::{
         pinning::{cpu_manager, memory_manager},
         pressure::Threshold,
     },
-    pod::admission::sysctl::Allowlist,
+    pod::{admission::sysctl::Allowlist, backoff},
     pod_network::PodNetwork,
     resources::{reserved::Reserved, swap::SwapBehavior},
 };
@@ -129,6 +129,12 @@ pub struct Options {
     pub image_gc_low_threshold_percent: u32,
     /// Minimum age of an unused image before it is removed.
     pub image_minimum_gc_age: Duration,
+    /// How long an image may stay unused before it is removed; `None` for no limit.
+    pub image_maximum_gc_age: Option<Duration>,
+    /// The longest back-off of a container that keeps exiting.
+    pub max_container_restart_period: Duration,
+    /// Whether `/logs/` answers queries for the logs of the host's services.
+    pub enable_system_log_query: bool,
     /// Maximum number of pods on the node.
     pub max_pods: u32,
     /// Sysctls that pods may set in addition to the safe ones.
@@ -217,6 +223,9 @@ impl Options {
             image_gc_high_threshold_percent: 85,
             image_gc_low_threshold_percent: 80,
             image_minimum_gc_age: Duration::from_secs(120),
+            image_maximum_gc_age: None,
+            max_container_restart_period: backoff::LIMIT,
+            enable_system_log_query: false,
             max_pods: 110,
             sysctls: Allowlist::default(),
             node_labels: BTreeMap::new(),

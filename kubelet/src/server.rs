@@ -74,6 +74,8 @@ struct ServerState {
     streams: Arc<Semaphore>,
     token_reviews: Arc<token_review::TokenReviewCache>,
     generation: generation::OwnGeneration,
+    /// `None` unless queries for the logs of the host's services are enabled.
+    journal: Option<host_logs::Journal>,
     usages: Usages,
     disks: DiskUsages,
     /// The CAs of client certificates.
@@ -98,6 +100,7 @@ pub async fn start(context: &Arc<Context>, tasks: &Tasks) -> Result<(), Error> {
         streams: Arc::new(Semaphore::new(streaming::STREAMS_MAX)),
         token_reviews: Arc::default(),
         generation: generation::OwnGeneration::default(),
+        journal: options.enable_system_log_query.then(|| host_logs::Journal::new(tasks.child())),
         usages: Usages::default(),
         disks: DiskUsages::default(),
         client_roots: trust.clone(),
@@ -192,7 +195,8 @@ async fn answer(
         }
         ["logs", ..] => {
             let query = request.uri().query().unwrap_or_default();
-            host_logs::handle(host_logs::ROOT.as_ref(), &parts[1..].join("/"), query).await
+            let file = parts[1..].join("/");
+            host_logs::handle(host_logs::ROOT.as_ref(), shared.journal.as_ref(), &file, query).await
         }
         ["metrics"] => metrics::own(context).await,
         ["metrics", "cadvisor"] => metrics::cadvisor(shared).await,

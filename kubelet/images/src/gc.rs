@@ -1,20 +1,23 @@
 //! Garbage collection of images: removes unused images when the disk fills up, least recently used
-//! first.
+//! first, and those that have been unused for longer than the maximum age.
 
 mod records;
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
-use jiff::Timestamp;
 use k8s_cri::v1 as cri;
+use kontiki_api::Object;
 use kontiki_base::errors::error_chain;
-use kontiki_kubelet_core::disk_usage::{self, Availability};
+use kontiki_kubelet_core::{
+    disk_usage::{self, Availability},
+    spec::PodExt,
+};
 use kontiki_kubelet_runtime::{Error, builtin::BUILTIN_IMAGES};
 use parking_lot::Mutex;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use self::records::ImageRecords;
-use crate::{ImageManager, metrics};
+use self::records::{ImageRecords, UnusedImage};
+use crate::{ImageManager, metrics, policy::reference};
 
 /// The interval between garbage collections, like `ImageGCPeriod` in Kubernetes.
 const PERIOD: Duration = Duration::from_secs(300);
@@ -27,6 +30,8 @@ pub struct GcPolicy {
     pub low_threshold_percent: u32,
     /// The minimum age of an image to remove. A container may be about to use a younger image.
     pub minimum_age: Duration,
+    /// How long an image may stay unused, however empty the disk is.
+    pub maximum_age: Option<Duration>,
 }
 
 pub(crate) struct Collector {
@@ -70,6 +75,29 @@ impl ImageManager {
 
     /// Removes unused images until `wanted` bytes are freed. Returns the number of freed bytes.
     pub async fn remove_unused(&self, wanted: u64) -> Result<u64, Error> {
+        let mut freed = 0;
+        for image in self.removable_images().await? {
+            if freed >= wanted {
+                break;
+            }
+            if self.remove_image(&image, "space").await {
+                freed += image.size;
+            }
+        }
+        Ok(freed)
+    }
+
+    async fn remove_expired(&self, maximum_age: Duration) -> Result<(), Error> {
+        for image in self.removable_images().await? {
+            if image.unused_for > maximum_age {
+                self.remove_image(&image, "age").await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records which images are in use, and returns the removable ones, least recently used first.
+    async fn removable_images(&self) -> Result<Vec<UnusedImage>, Error> {
         let runtime = &self.runtime;
         let images = runtime.list_images(cri::ListImagesRequest::default()).await?.images;
         let containers = runtime.containers(None).await?;
@@ -77,40 +105,50 @@ impl ImageManager {
             let image = container.image.unwrap_or_default().image;
             [image, container.image_ref, container.image_id]
         });
-        let used: BTreeSet<String> = used.filter(|name| !name.is_empty()).collect();
+        let mut used: BTreeSet<String> = used.filter(|name| !name.is_empty()).collect();
+        used.extend(self.images_of_volumes());
         // containerd 1.6 does not report its sandbox image as pinned.
         let mut kept: BTreeSet<String> =
             BUILTIN_IMAGES.iter().map(|image| image.name.to_owned()).collect();
         kept.extend(sandbox_image(self).await);
         kept.extend(self.archives.kept());
-        let now = Timestamp::now();
-        let removable = {
-            let mut records = self.gc.records.lock();
-            records.update(&images, &used, &kept, now);
-            records.removable(self.gc.policy.minimum_age, now)
-        };
-        let mut freed = 0;
-        for (id, size) in removable {
-            if freed >= wanted {
-                break;
-            }
-            let image = cri::ImageSpec { image: id.clone(), ..cri::ImageSpec::default() };
-            match runtime.remove_image(cri::RemoveImageRequest { image: Some(image) }).await {
-                Ok(_) => {
-                    tracing::info!(image = id, size, "removed unused image");
-                    metrics::count_removed_image();
-                    freed += size;
-                }
-                Err(error) => {
-                    tracing::warn!(image = id, "cannot remove image: {}", error_chain(&error))
-                }
-            }
+        // The clock is monotonic, so that images do not expire when the host's time is corrected.
+        let now = Instant::now();
+        let mut records = self.gc.records.lock();
+        records.update(&images, &used, &kept, now);
+        Ok(records.removable(self.gc.policy.minimum_age, now))
+    }
+
+    /// Returns the names of the images that pods mount. The runtime does not report them, because
+    /// the kubelet mounts them itself.
+    fn images_of_volumes(&self) -> Vec<String> {
+        let workers = &self.node.workers;
+        let pods = workers.pods();
+        let active = pods.iter().filter(|pod| !workers.is_ending(pod.uid()));
+        let volumes = active.flat_map(|pod| pod.pod_spec().volumes.iter().flatten());
+        let names = volumes.filter_map(|volume| volume.image.as_ref()?.reference.as_deref());
+        names.map(reference).collect()
+    }
+
+    /// Returns whether the image was removed. A failure is only logged, so that the other images
+    /// are still collected.
+    async fn remove_image(&self, image: &UnusedImage, reason: &str) -> bool {
+        let request = cri::RemoveImageRequest { image: Some(crate::spec(&image.id)) };
+        if let Err(error) = self.runtime.remove_image(request).await {
+            tracing::warn!(image = image.id, "cannot remove image: {}", error_chain(&error));
+            return false;
         }
-        Ok(freed)
+        tracing::info!(image = image.id, size = image.size, reason, "removed unused image");
+        metrics::count_removed_image(reason);
+        true
     }
 }
 
 async fn collect(manager: &ImageManager) -> Result<(), Error> {
+    // Expired images go first, because their space may save the younger ones.
+    if let Some(maximum_age) = manager.gc.policy.maximum_age {
+        manager.remove_expired(maximum_age).await?;
+    }
     let wanted = match file_system(manager).await {
         Some((disk, _)) => {
             let policy = manager.gc.policy;

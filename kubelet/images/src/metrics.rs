@@ -63,7 +63,7 @@ pub(crate) fn observe_provider(name: &str, succeeded: bool, took: Duration) {
     PROVIDER_ERRORS.count_if(!succeeded, &[name]);
 }
 
-/// Counts an image that was removed to free disk space.
-pub(crate) fn count_removed_image() {
-    REMOVED_IMAGES.with_label_values(&["space"]).inc();
+/// Counts a removed image. The reason is `space` or `age`.
+pub(crate) fn count_removed_image(reason: &str) {
+    REMOVED_IMAGES.with_label_values(&[reason]).inc();
 }

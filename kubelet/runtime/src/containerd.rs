@@ -229,6 +229,8 @@ impl Containerd {
             .arg("--config")
             .arg(self.config_file())
             .env("PATH", kontiki_base::programs::search_path())
+            // containerd would report its own start and stop to systemd as those of this service.
+            .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors)

@@ -124,6 +124,7 @@ impl Context {
             high_threshold_percent: options.image_gc_high_threshold_percent,
             low_threshold_percent: options.image_gc_low_threshold_percent,
             minimum_age: options.image_minimum_gc_age,
+            maximum_age: options.image_maximum_gc_age,
         };
         let images = ImageManager::open(
             &options.images,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 
 pub const FIRST: Duration = Duration::from_secs(10);
-/// The longest delay.
+/// The longest delay, unless the node sets a shorter one.
 pub const LIMIT: Duration = Duration::from_secs(300);
 /// The back-off resets for a container that ran this long.
 const RESET_AFTER: SignedDuration = SignedDuration::from_secs(600);
@@ -29,19 +29,20 @@ impl CrashBackoff {
         finished_at.checked_add(self.delay).unwrap_or(Timestamp::MAX)
     }
 
-    /// The back-off after one more start.
+    /// The back-off after one more start. `limit` caps every delay, also the first.
     pub fn after_start(
         before: Option<CrashBackoff>,
         finished_at: Timestamp,
         now: Timestamp,
+        limit: Duration,
     ) -> CrashBackoff {
         let delay = match before {
             Some(before) if finished_at.duration_since(before.started_at) <= RESET_AFTER => {
-                (before.delay * 2).min(LIMIT)
+                before.delay * 2
             }
             _ => FIRST,
         };
-        CrashBackoff { delay, started_at: now }
+        CrashBackoff { delay: delay.min(limit), started_at: now }
     }
 }
 
@@ -53,24 +54,36 @@ mod tests {
         Timestamp::from_second(seconds).unwrap()
     }
 
-    #[test]
-    fn delay_doubles_from_10_to_300_seconds() {
-        let (mut now, mut backoff, mut waits) = (1000, None::<CrashBackoff>, Vec::new());
+    /// Returns the seconds before each restart of a container that exits at once.
+    fn waits(limit: Duration) -> Vec<i64> {
+        let mut now = 1000;
+        let mut backoff = None::<CrashBackoff>;
+        let mut waits = Vec::new();
         for _ in 0..8 {
             let finished = at(now);
             let until = backoff.map_or(finished, |b| b.retry_at(finished));
             waits.push(until.as_second() - now);
             now = until.as_second();
-            backoff = Some(CrashBackoff::after_start(backoff, finished, at(now)));
+            backoff = Some(CrashBackoff::after_start(backoff, finished, at(now), limit));
         }
-        assert_eq!(waits, [0, 10, 20, 40, 80, 160, 300, 300]);
+        waits
+    }
+
+    #[test]
+    fn delay_doubles_from_10_seconds_to_the_limit() {
+        assert_eq!(waits(LIMIT), [0, 10, 20, 40, 80, 160, 300, 300]);
+        assert_eq!(waits(Duration::from_secs(11)), [0, 10, 11, 11, 11, 11, 11, 11]);
+        assert_eq!(waits(Duration::from_secs(2)), [0, 2, 2, 2, 2, 2, 2, 2]);
     }
 
     #[test]
     fn backoff_resets_after_ten_minutes() {
         let backoff = CrashBackoff { delay: LIMIT, started_at: at(1000) };
         assert_eq!(backoff.retry_at(at(1601)), at(1601));
-        assert_eq!(CrashBackoff::after_start(Some(backoff), at(1601), at(1601)).delay, FIRST);
+        assert_eq!(
+            CrashBackoff::after_start(Some(backoff), at(1601), at(1601), LIMIT).delay,
+            FIRST
+        );
         assert_eq!(backoff.retry_at(at(1600)), at(1900));
     }
 }

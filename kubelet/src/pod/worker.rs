@@ -381,7 +381,8 @@ impl Worker {
         }
         if let PodAction::Start(Start { name, .. }) = &action {
             self.state.resize.start_container(name);
-            self.state.count_restart(&self.pod, runtime, name, now);
+            let backoff_limit = self.context.options.max_container_restart_period;
+            self.state.count_restart(&self.pod, runtime, name, now, backoff_limit);
         }
         let pod_context = self.pod_context(runtime);
         let cancellable = pod_context.cancellable.clone();

@@ -177,6 +177,7 @@ impl WorkerState {
         runtime: &PodRuntimeStatus,
         name: &str,
         now: Timestamp,
+        backoff_limit: Duration,
     ) {
         let Some(ended) = runtime.latest(name).filter(|latest| latest.is_exited()) else { return };
         let is_changed = pod.container(name).is_some_and(|spec| ended.settings.is_outdated(&spec));
@@ -187,7 +188,8 @@ impl WorkerState {
         }
         let before = self.backoffs.get(&ended.name).copied().filter(|_| !is_changed);
         let finished = ended.finished_at.unwrap_or(ended.created_at);
-        self.backoffs.insert(ended.name.clone(), CrashBackoff::after_start(before, finished, now));
+        let backoff = CrashBackoff::after_start(before, finished, now, backoff_limit);
+        self.backoffs.insert(ended.name.clone(), backoff);
     }
 
     /// The initial state, with probe results from the reported status, so that a restart of the

@@ -1,4 +1,7 @@
-//! `/logs/`: the files in the host's `/var/log`.
+//! `/logs/`: the files in the host's `/var/log`, and queries for the logs of its services.
+
+mod journal;
+mod log_query;
 
 use std::{fs::File, io, path::Path};
 
@@ -10,6 +13,8 @@ use kontiki_base::query::decode_path;
 use rustix::fs::{Dir, FileType, Mode, OFlags, ResolveFlags};
 use tokio::{io::AsyncReadExt, task::spawn_blocking};
 
+pub(super) use self::journal::Journal;
+use self::log_query::LogQuery;
 use super::{Body, text};
 
 pub(super) const ROOT: &str = "/var/log";
@@ -20,18 +25,53 @@ enum Found {
     File(File),
 }
 
-/// Responds with a file's contents or a directory listing. `path` is percent-encoded.
-pub(super) async fn handle(root: &Path, path: &str, query: &str) -> Response<Body> {
-    if !query.is_empty() {
-        let problem =
-            "queries of the journal are not supported: ask for a file, or run journalctl\n";
-        return text(StatusCode::NOT_IMPLEMENTED, problem);
+/// Responds with a file, a directory listing or the logs of services. `path` is percent-encoded.
+pub(super) async fn handle(
+    root: &Path,
+    journal: Option<&Journal>,
+    path: &str,
+    query: &str,
+) -> Response<Body> {
+    if query.is_empty() {
+        return serve_path(root, &decode_path(path)).await;
     }
+    let Some(journal) = journal else {
+        let problem = "queries of logs are disabled on this node: ask for a file by its path, or \
+                       start the node with --enable-system-log-query\n";
+        return text(StatusCode::NOT_IMPLEMENTED, problem);
+    };
+    match log_query::parse(query) {
+        Ok(None) => serve_path(root, &decode_path(path)).await,
+        Ok(Some(LogQuery::File(file))) => match find(root, &file).await {
+            Some(found) => serve(found),
+            None => {
+                let problem =
+                    format!("query {file:?} names no file in {ROOT}; /logs/ lists them\n");
+                text(StatusCode::NOT_ACCEPTABLE, problem)
+            }
+        },
+        Ok(Some(LogQuery::Services(query))) => journal.answer(root, query),
+        Err((status, problem)) => text(status, problem + "\n"),
+    }
+}
+
+async fn serve_path(root: &Path, path: &str) -> Response<Body> {
+    match find(root, path).await {
+        Some(found) => serve(found),
+        None => text(StatusCode::NOT_FOUND, "404 page not found\n"),
+    }
+}
+
+async fn find(root: &Path, path: &str) -> Option<Found> {
     let root = root.to_owned();
-    let path = format!("./{}", decode_path(path));
-    match spawn_blocking(move || open(&root, &path)).await {
-        Ok(Ok(Found::Directory(names))) => text(StatusCode::OK, names),
-        Ok(Ok(Found::File(file))) => {
+    let path = format!("./{path}");
+    spawn_blocking(move || open(&root, &path)).await.ok()?.ok()
+}
+
+fn serve(found: Found) -> Response<Body> {
+    match found {
+        Found::Directory(names) => text(StatusCode::OK, names),
+        Found::File(file) => {
             let chunks = futures::stream::unfold(tokio::fs::File::from(file), async |mut file| {
                 let mut chunk = Vec::with_capacity(64 << 10);
                 file.read_buf(&mut chunk).await.ok().filter(|count| *count > 0)?;
@@ -39,7 +79,6 @@ pub(super) async fn handle(root: &Path, path: &str, query: &str) -> Response<Bod
             });
             text(StatusCode::OK, "").map(|_| BodyExt::boxed(StreamBody::new(chunks)))
         }
-        _ => text(StatusCode::NOT_FOUND, "404 page not found\n"),
     }
 }
 
@@ -96,7 +135,7 @@ mod tests {
             ("%2e%2e/key", "", "404"),
             ("", "query=kubelet", "501"),
         ] {
-            let (head, body) = handle(&root, path, query).await.into_parts();
+            let (head, body) = handle(&root, None, path, query).await.into_parts();
             let body = body.collect().await.unwrap().to_bytes();
             let answer = format!("{} {}", head.status.as_u16(), String::from_utf8_lossy(&body));
             assert!(answer.starts_with(expected), "{path}: {answer}");

@@ -61,6 +61,9 @@ async fn endpoints_have_the_names_of_kubernetes() {
     let config = &config["kubeletconfig"];
     assert_eq!(config["kubeReserved"], json!({ "cpu": "100m", "memory": "1Gi" }));
     assert_eq!(config["imageMinimumGCAge"], "2m0s");
+    assert_eq!(config["imageMaximumGCAge"], "0s");
+    assert_eq!(config["crashLoopBackOff"]["maxContainerRestartPeriod"], "5m0s");
+    assert_eq!(config["enableSystemLogQuery"], false);
     assert_eq!(node.code_without_certificate("configz", "bad").await, "401");
     assert!(node.get("healthz?verbose").await.contains("[+]syncloop ok\n"));
     let metrics = node.get("metrics").await + &node.get("metrics/probes").await;

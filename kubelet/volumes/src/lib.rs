@@ -46,7 +46,10 @@ use std::{
 };
 
 pub use counts::Count;
-pub use csi::{CsiHandler, root::link as link_plugin_root};
+pub use csi::{
+    CsiHandler,
+    root::{is_own_link as is_plugin_root_link, link as link_plugin_root},
+};
 pub use error::Error;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Volume};

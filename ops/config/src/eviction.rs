@@ -33,6 +33,8 @@ settings! {
         image_gc_low_threshold: u32, "PERCENT", default "80";
         /// How old an unused image must be to be removed
         minimum_image_ttl_duration: Duration, "TIME", default "2m";
+        /// How long an image may stay unused, however empty the disk is; 0 is no limit
+        image_maximum_gc_age: Duration, "TIME", default "0s";
     }
 }
 
@@ -46,6 +48,7 @@ pub struct Eviction {
     image_high_percent: u32,
     image_low_percent: u32,
     image_age_min: Duration,
+    image_age_max: Option<Duration>,
 }
 
 impl Eviction {
@@ -76,6 +79,7 @@ impl Eviction {
             image_high_percent: high,
             image_low_percent: low,
             image_age_min: settings.minimum_image_ttl_duration(),
+            image_age_max: image_age_max(settings)?,
         })
     }
 
@@ -88,7 +92,22 @@ impl Eviction {
         options.image_gc_high_threshold_percent = self.image_high_percent;
         options.image_gc_low_threshold_percent = self.image_low_percent;
         options.image_minimum_gc_age = self.image_age_min;
+        options.image_maximum_gc_age = self.image_age_max;
     }
+}
+
+fn image_age_max(settings: &EvictionSettings) -> Result<Option<Duration>> {
+    let maximum = settings.image_maximum_gc_age();
+    if maximum.is_zero() {
+        return Ok(None);
+    }
+    let minimum = settings.minimum_image_ttl_duration();
+    ensure!(
+        maximum > minimum,
+        "--image-maximum-gc-age {maximum:?} must be longer than --minimum-image-ttl-duration \
+         {minimum:?}; raise it, or set it to 0 for no limit"
+    );
+    Ok(Some(maximum))
 }
 
 fn soft_threshold(text: &str, grace_periods: &[String]) -> Result<SoftThreshold, String> {
@@ -139,5 +158,16 @@ mod tests {
             ["memory.available<1Gi", "pid.available<5%", "nodefs.available<5%"].map(seconds),
             [Some(90), None, None]
         );
+    }
+
+    #[test]
+    fn maximum_age_of_images_is_zero_or_above_the_minimum() {
+        let check = |seconds| {
+            let image_maximum_gc_age = Some(Duration::from_secs(seconds));
+            image_age_max(&EvictionSettings { image_maximum_gc_age, ..EvictionSettings::default() })
+        };
+        assert_eq!(check(0).unwrap(), None);
+        assert_eq!(check(121).unwrap(), Some(Duration::from_secs(121)));
+        assert!(check(120).unwrap_err().to_string().contains("120s must be longer"));
     }
 }

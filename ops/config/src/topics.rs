@@ -9,7 +9,7 @@ pub(crate) const TOPICS: &[(&str, &str)] = &[
         "Role and joining",
         "join peers token= node-name node-labels register-with-taints no-agent store-only witness",
     ),
-    ("Data and logs", "data-dir log metrics-bind-address"),
+    ("Data and logs", "data-dir log enable-system-log- metrics-bind-address"),
     (
         "Addresses and ports",
         "advertise- bind- api-port store-port peer-port kubelet-port node-ip tls-san vip",
@@ -45,7 +45,7 @@ pub(crate) const TOPICS: &[(&str, &str)] = &[
     ),
     (
         "Containers",
-        "allowed-unsafe- cgroup- container default-runtime pod-logs- prefer-host- runtime- seccomp- selinux",
+        "allowed-unsafe- cgroup- container default-runtime max-container- pod-logs- prefer-host- runtime- seccomp- selinux",
     ),
     (
         "Resources of a node",

@@ -13,6 +13,7 @@ use kontiki_kubelet::{
     Options, images,
     images::{providers, records::Verification},
     node::{cloud::CloudOptions, shutdown::plan::Periods},
+    pod::backoff,
     runtime::{
         containerd::ContainerdOptions, features::selinux_is_enabled, handlers,
         registries::Registries,
@@ -49,6 +50,10 @@ settings! {
         seccomp_default: bool;
         /// Give containers SELinux labels
         selinux: bool;
+        /// The longest back-off of a container that keeps exiting, from 1s to 5m
+        max_container_restart_period: Duration, "TIME", default "5m";
+        /// Let users who may read this node's /var/log query its journal too
+        enable_system_log_query: bool;
         /// How long a shutdown of the machine is delayed to terminate pods; 0 disables that
         shutdown_grace_period: Duration, "TIME", default "30s";
         /// The last part of --shutdown-grace-period, for critical pods
@@ -75,6 +80,8 @@ pub struct Worker {
     images: images::Options,
     pub containerd: ContainerdOptions,
     seccomp_default: bool,
+    max_container_restart_period: Duration,
+    enable_system_log_query: bool,
     shutdown: Periods,
     labels: BTreeMap<String, String>,
     taints: Vec<Taint>,
@@ -104,6 +111,8 @@ impl Worker {
             images: images(settings)?,
             containerd,
             seccomp_default: settings.seccomp_default.unwrap_or(false),
+            max_container_restart_period: max_container_restart_period(settings)?,
+            enable_system_log_query: settings.enable_system_log_query.unwrap_or(false),
             shutdown: shutdown::periods(settings)?,
             labels: list::parse(
                 "--node-labels",
@@ -119,11 +128,23 @@ impl Worker {
         options.images = self.images.clone();
         options.containerd = self.containerd.clone();
         options.seccomp_default = self.seccomp_default;
+        options.max_container_restart_period = self.max_container_restart_period;
+        options.enable_system_log_query = self.enable_system_log_query;
         options.shutdown.periods = self.shutdown.clone();
         options.node_labels = self.labels.clone();
         options.node_taints = self.taints.clone();
         options.cloud = self.cloud.clone();
     }
+}
+
+fn max_container_restart_period(settings: &WorkerSettings) -> Result<Duration> {
+    let period = settings.max_container_restart_period();
+    ensure!(
+        (Duration::from_secs(1)..=backoff::LIMIT).contains(&period),
+        "--max-container-restart-period {period:?} is out of range; choose a time from 1s to {:?}",
+        backoff::LIMIT
+    );
+    Ok(period)
 }
 
 fn containerd(settings: &WorkerSettings) -> Result<ContainerdOptions> {
@@ -227,6 +248,8 @@ mod tests {
         for (yaml, expected) in [
             ("private-registry: /absent", "there is no file /absent"),
             ("max-parallel-image-pulls: 0", "nonzero"),
+            ("max-container-restart-period: 999ms", "999ms is out of range"),
+            ("max-container-restart-period: 301s", "from 1s to 300s"),
             ("image-credential-provider-config: /a", "go together"),
             ("image-pull-credentials-verification-policy: x", "\"x\" is not one of NeverVerify"),
             ("runtime-handlers: [a=/etc]", "--runtime-handlers: \"/etc\" is no executable"),
@@ -255,6 +278,7 @@ mod tests {
             assert!(problem.contains(expected), "{yaml}: {problem}");
         }
         assert_eq!(worker("selinux: true", None).is_ok(), selinux_is_enabled());
+        assert!(worker("max-container-restart-period: 1s", None).is_ok());
         assert!(worker("default-runtime: nvidia", None).is_ok());
         assert!(worker("default-runtime: nvidia", Some("/run/a.sock")).is_err());
         assert!(worker("runtime-handlers: [a=sh]", None).is_ok());

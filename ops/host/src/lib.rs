@@ -1,6 +1,6 @@
 //! Checks and maintenance of a host: the startup checks ([`preflight`]), [`doctor`], the
-//! [`support`] archive, [`reset`], helpers for an [`installer`], and the [`tools`] of other
-//! projects.
+//! [`support`] archive, [`reset`], helpers for an [`installer`], the [`systemd_watchdog`], and
+//! the [`tools`] of other projects.
 
 pub mod doctor;
 pub mod installer;
@@ -10,6 +10,7 @@ pub mod node_record;
 pub mod preflight;
 pub mod reset;
 pub mod support;
+pub mod systemd_watchdog;
 pub mod tools;
 
 /// Parses an object for a test.

@@ -52,7 +52,7 @@ struct State {
 }
 
 impl Process {
-    /// Called by the main thread, before others are started.
+    /// Called by the main thread, before this binary starts any child process.
     pub fn begin(data_dir: &Path, cluster_version_max: Option<u32>) -> &'static Process {
         CURRENT.get_or_init(|| {
             let watchdog = inherited_watchdog();

@@ -6,9 +6,8 @@ use std::{
     time::Duration,
 };
 
-use jiff::Timestamp;
 use k8s_cri::v1 as cri;
-use kontiki_api::time::elapsed;
+use tokio::time::Instant;
 
 /// When the images of this node were first detected and last used.
 #[derive(Debug, Default)]
@@ -16,11 +15,19 @@ pub(super) struct ImageRecords(BTreeMap<String, Record>);
 
 #[derive(Clone, Copy, Debug)]
 struct Record {
-    first_detected: Timestamp,
-    last_used: Option<Timestamp>,
+    first_detected: Instant,
+    last_used: Option<Instant>,
     size: u64,
     pinned: bool,
     in_use: bool,
+}
+
+/// An image that garbage collection may remove.
+pub(super) struct UnusedImage {
+    pub(super) id: String,
+    pub(super) size: u64,
+    /// The time since its last use, or since this process has detected it if it has seen no use.
+    pub(super) unused_for: Duration,
 }
 
 impl ImageRecords {
@@ -31,7 +38,7 @@ impl ImageRecords {
         images: &[cri::Image],
         used: &BTreeSet<String>,
         pinned_names: &BTreeSet<String>,
-        now: Timestamp,
+        now: Instant,
     ) {
         self.0.retain(|id, _| images.iter().any(|image| &image.id == id));
         for image in images {
@@ -54,8 +61,8 @@ impl ImageRecords {
 
     /// The images that can be removed, with their sizes, in order. They are not pinned, not in use,
     /// and old enough that no container is about to start from them.
-    pub(super) fn removable(&self, age_min: Duration, now: Timestamp) -> Vec<(String, u64)> {
-        let is_old = |record: &Record| elapsed(record.first_detected, now) >= age_min;
+    pub(super) fn removable(&self, age_min: Duration, now: Instant) -> Vec<UnusedImage> {
+        let is_old = |record: &Record| now.duration_since(record.first_detected) >= age_min;
         let mut removable: Vec<_> = self
             .0
             .iter()
@@ -64,16 +71,24 @@ impl ImageRecords {
         removable.sort_by_key(|(_, record)| {
             (record.last_used, record.first_detected, Reverse(record.size))
         });
-        removable.into_iter().map(|(id, record)| (id.clone(), record.size)).collect()
+        let images = removable.into_iter().map(|(id, record)| UnusedImage {
+            id: id.clone(),
+            size: record.size,
+            unused_for: now.duration_since(record.last_used.unwrap_or(record.first_detected)),
+        });
+        images.collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
     use super::*;
 
-    fn at(seconds: i64) -> Timestamp {
-        Timestamp::from_second(seconds).unwrap()
+    fn at(seconds: u64) -> Instant {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        *START + Duration::from_secs(seconds)
     }
 
     fn image(id: &str, tag: &str) -> cri::Image {
@@ -100,10 +115,23 @@ mod tests {
         records.update(&images, &none, &kept, at(250));
         let removable = |records: &ImageRecords| -> Vec<String> {
             let removable = records.removable(Duration::from_secs(120), at(300));
-            removable.into_iter().map(|(id, _)| id).collect()
+            removable.into_iter().map(|image| image.id).collect()
         };
         assert_eq!(removable(&records), ["c", "b", "a"]);
         records.update(&images, &names(&["app:3"]), &kept, at(300));
         assert_eq!(removable(&records), ["b", "a"], "one is in use again");
+    }
+
+    #[test]
+    fn age_counts_from_the_last_use_or_else_from_the_detection() {
+        let none = BTreeSet::new();
+        let images = [image("idle", "app:1"), image("used", "app:2"), image("new", "app:3")];
+        let mut records = ImageRecords::default();
+        records.update(&images[..2], &none, &none, at(0));
+        records.update(&images[..2], &BTreeSet::from(["app:2".to_owned()]), &none, at(300));
+        records.update(&images, &none, &none, at(600));
+        let removable = records.removable(Duration::ZERO, at(900));
+        let ages = removable.iter().map(|image| (image.id.as_str(), image.unused_for.as_secs()));
+        assert_eq!(Vec::from_iter(ages), [("idle", 900), ("new", 300), ("used", 600)]);
     }
 }

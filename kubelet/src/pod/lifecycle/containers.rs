@@ -112,7 +112,7 @@ pub(super) fn start(input: PlanInput<'_>, container: &Container, plan: &mut PodP
         if until > now && until.duration_since(now).unsigned_abs() <= crate::pod::backoff::LIMIT {
             let message = format!(
                 "back-off {} restarting failed container={name} pod={}",
-                kontiki_api::duration::format(Duration::from_secs(backoff.delay.as_secs())),
+                kontiki_api::duration::format(backoff.delay),
                 pod.log_name()
             );
             plan.wait(name, "CrashLoopBackOff", message);

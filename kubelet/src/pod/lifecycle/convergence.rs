@@ -9,7 +9,10 @@ use k8s_openapi::{
 use kontiki_kubelet_core::spec::PodExt;
 
 use super::*;
-use crate::pod::observed::{ContainerState, ContainerStatus, SandboxStatus};
+use crate::pod::{
+    backoff,
+    observed::{ContainerState, ContainerStatus, SandboxStatus},
+};
 
 /// Steps with faults, and steps within which the pod must recover.
 const TROUBLE: usize = 60;
@@ -159,7 +162,7 @@ impl World {
 
     fn start(&mut self, name: &str, attempt: u32) {
         let sandbox_id = self.runtime.ready_sandbox().expect("only in a sandbox").id.clone();
-        self.state.count_restart(&self.pod, &self.runtime, name, self.now);
+        self.state.count_restart(&self.pod, &self.runtime, name, self.now, backoff::LIMIT);
         self.runtime.containers.push(ContainerStatus {
             id: format!("{name}/{attempt}"),
             name: name.to_owned(),

@@ -3,6 +3,9 @@
 //! Manifests of drivers mount `/var/lib/kubelet/pods`, `plugins` and `plugins_registry` into their
 //! containers at the same paths. So `/var/lib/kubelet` is a link to the data directory, and paths in
 //! calls of drivers begin with it.
+//!
+//! The link is relative. A pod that sees the host's root at `/host` or `/proc/1/root` would resolve
+//! an absolute link in its own container.
 
 use std::{
     fs, io,
@@ -34,6 +37,12 @@ pub fn link(data_dir: &Path, well_known: Option<&Path>) -> PathBuf {
     }
 }
 
+/// Returns whether `well_known` is the link that this release or an earlier one makes to `data_dir`.
+pub fn is_own_link(data_dir: &Path, well_known: &Path) -> bool {
+    let Ok(target) = fs::read_link(well_known) else { return false };
+    target == data_dir || relative_target(data_dir, well_known).is_ok_and(|own| own == target)
+}
+
 fn make_link(data_dir: &Path, well_known: &Path) -> Result<(), Error> {
     let failed = |error: io::Error| Error::Link { path: well_known.to_owned(), source: error };
     for name in EXPECTED {
@@ -41,7 +50,16 @@ fn make_link(data_dir: &Path, well_known: &Path) -> Result<(), Error> {
     }
     let identity = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
     match identity(well_known) {
-        Ok(found) if identity(data_dir).is_ok_and(|own| own == found) => return Ok(()),
+        Ok(found) if identity(data_dir).is_ok_and(|own| own == found) => {
+            // Drivers work with the absolute link too, so a full disk must not change their paths.
+            if let Err(error) = replace_absolute_link(data_dir, well_known) {
+                tracing::warn!(
+                    "{} stays an absolute link until the next start: {error}",
+                    well_known.display()
+                );
+            }
+            return Ok(());
+        }
         Ok(_) if well_known.is_symlink() => {
             return Err(Error::ForeignLink { path: well_known.to_owned() });
         }
@@ -54,7 +72,38 @@ fn make_link(data_dir: &Path, well_known: &Path) -> Result<(), Error> {
     if let Some(parent) = well_known.parent() {
         fs::create_dir_all(parent).map_err(failed)?;
     }
-    symlink(data_dir, well_known).map_err(failed)
+    let target = relative_target(data_dir, well_known).map_err(failed)?;
+    symlink(target, well_known).map_err(failed)
+}
+
+/// Replaces the link of release 0.3.0 or earlier. Running pods use it, so it is never missing.
+fn replace_absolute_link(data_dir: &Path, well_known: &Path) -> io::Result<()> {
+    if !fs::read_link(well_known).is_ok_and(|target| target == data_dir) {
+        return Ok(());
+    }
+    let replacement = well_known.with_extension("kontiki-partial");
+    // A crash before the rename leaves the replacement behind.
+    if replacement.is_symlink() {
+        fs::remove_file(&replacement)?;
+    }
+    symlink(relative_target(data_dir, well_known)?, &replacement)?;
+    kontiki_base::fs::rename(&replacement, well_known)
+}
+
+/// Returns the path from the parent of `well_known` to `data_dir`. Links in `data_dir` stay
+/// unresolved, because an administrator may point them to another disk later.
+fn relative_target(data_dir: &Path, well_known: &Path) -> io::Result<PathBuf> {
+    let data_dir = std::path::absolute(data_dir)?;
+    let parent = well_known.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    if let Ok(below_parent) = data_dir.strip_prefix(parent) {
+        return Ok(below_parent.to_owned());
+    }
+    // If the parent is itself a link, the kernel resolves `..` from the place that it leads to.
+    let parent = fs::canonicalize(parent)?;
+    let shared = parent.iter().zip(&data_dir).take_while(|(from, to)| from == to).count();
+    let mut target: PathBuf = parent.iter().skip(shared).map(|_| "..").collect();
+    target.extend(data_dir.iter().skip(shared));
+    Ok(target)
 }
 
 #[cfg(test)]
@@ -68,7 +117,7 @@ mod tests {
         let (data, known) = (path("kontiki/kubelet"), path("kubelet"));
         assert_eq!(link(&data, None), data);
         assert_eq!(link(&data, Some(&known)), known);
-        assert_eq!(fs::read_link(&known).unwrap(), data);
+        assert_eq!(fs::read_link(&known).unwrap(), Path::new("kontiki/kubelet"));
         assert_eq!(link(&data, Some(&known)), known, "a second start");
         let other = path("other");
         assert_eq!(link(&other, Some(&known)), other, "another kubelet's link was taken");
@@ -81,5 +130,46 @@ mod tests {
         fs::create_dir_all(used.join("pods")).unwrap();
         assert_eq!(link(&data, Some(&used)), data, "a directory in use was taken");
         assert!(used.join("pods").is_dir());
+    }
+
+    #[test]
+    fn absolute_link_becomes_relative_also_in_a_linked_parent() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().canonicalize().unwrap();
+        fs::create_dir_all(root.join("disks/one/lib")).unwrap();
+        symlink("disks/one/lib", root.join("lib")).unwrap();
+        let known = root.join("lib/kubelet");
+        let leftover = root.join("lib/kubelet.kontiki-partial");
+        for (data, target) in [
+            ("lib/kontiki/kubelet", "kontiki/kubelet"),
+            ("srv/kubelet", "../../../srv/kubelet"),
+            ("disks/two/kubelet", "../../two/kubelet"),
+        ] {
+            let data = root.join(data);
+            symlink(&data, &known).unwrap();
+            symlink("stale", &leftover).unwrap();
+            assert!(is_own_link(&data, &known));
+            assert_eq!(link(&data, Some(&known)), known);
+            assert_eq!(fs::read_link(&known).unwrap(), Path::new(target));
+            assert_eq!(known.canonicalize().unwrap(), data.canonicalize().unwrap());
+            assert!(is_own_link(&data, &known));
+            assert!(!is_own_link(&root.join("other"), &known));
+            assert!(!leftover.is_symlink());
+            fs::remove_file(&known).unwrap();
+        }
+    }
+
+    #[test]
+    fn link_through_which_the_data_directory_leads_is_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = directory.path().join("disk");
+        let known = directory.path().join("kubelet");
+        let data = directory.path().join("data");
+        fs::create_dir(&disk).unwrap();
+        symlink(&disk, &known).unwrap();
+        symlink(&known, &data).unwrap();
+        assert_eq!(link(&data, Some(&known)), known);
+        assert_eq!(fs::read_link(&known).unwrap(), disk);
+        assert!(!is_own_link(&data, &known));
     }
 }

@@ -10,7 +10,10 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_ingress::handover;
-use kontiki_kubelet::volumes::filesystem::{mounts_below, unmount_and_remove_empty};
+use kontiki_kubelet::volumes::{
+    filesystem::{mounts_below, unmount_and_remove_empty},
+    is_plugin_root_link,
+};
 use kontiki_netproxy::command;
 
 use super::{
@@ -61,7 +64,7 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
         remove_logs(layout)?;
         restore_logind().await?;
     }
-    if fs::read_link(KUBELET_LINK).is_ok_and(|target| target == layout.kubelet()) {
+    if is_plugin_root_link(&layout.kubelet(), Path::new(KUBELET_LINK)) {
         kontiki_files::remove_if_exists(Path::new(KUBELET_LINK))?;
     }
     kontiki_upgrade::remove_kept_binaries(&layout.data_dir)?;

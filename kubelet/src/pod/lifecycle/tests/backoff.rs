@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{NOW, World, at};
-use crate::pod::observed_settings::ObservedSettings;
+use crate::pod::{backoff::LIMIT, observed_settings::ObservedSettings};
 
 #[test]
 fn another_image_resets_the_back_off() {
@@ -22,7 +22,7 @@ fn another_image_resets_the_back_off() {
         );
         runtime.containers[0].settings = ObservedSettings::with_image(image);
         runtime.resized.extend(was_stopped.then(|| runtime.containers[0].id.clone()));
-        state.count_restart(&pod, &runtime, "web", at(NOW));
+        state.count_restart(&pod, &runtime, "web", at(NOW), LIMIT);
         assert_eq!(
             state.backoffs["web"].delay,
             Duration::from_secs(seconds),
