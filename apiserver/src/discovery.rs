@@ -149,8 +149,9 @@ fn group(name: &str, versions: &[String]) -> Value {
 }
 
 /// Paths other than groups and versions.
-const FIXED_PATHS: [&str; 9] = [
+const FIXED_PATHS: [&str; 11] = [
     "/.well-known/openid-configuration",
+    "/flagz",
     "/healthz",
     "/livez",
     "/metrics",
@@ -158,6 +159,7 @@ const FIXED_PATHS: [&str; 9] = [
     "/openapi/v3",
     "/openid/v1/jwks",
     "/readyz",
+    "/statusz",
     "/version",
 ];
 

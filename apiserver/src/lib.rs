@@ -25,6 +25,7 @@ mod cluster_reader;
 mod compaction;
 mod conversion_webhooks;
 mod conversions;
+mod diagnostics;
 pub mod dial;
 pub mod discovery;
 mod endpoints;

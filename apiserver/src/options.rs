@@ -96,6 +96,9 @@ pub struct Options {
     pub max_mutating_inflight: usize,
     /// The maximum number of concurrent read-only requests.
     pub max_inflight: usize,
+    pub switches: kontiki_features::Switches,
+    /// The flags and values that `/flagz` shows. They must not include secrets.
+    pub shown_flags: BTreeMap<String, String>,
 }
 
 impl Options {
@@ -141,6 +144,8 @@ impl Options {
             priority_and_fairness: true,
             max_mutating_inflight: 200,
             max_inflight: 400,
+            switches: kontiki_features::Switches::default(),
+            shown_flags: BTreeMap::new(),
         }
     }
 }

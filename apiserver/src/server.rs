@@ -13,6 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use http::{Request, Response};
+use jiff::Timestamp;
 use kontiki_access::{
     audit,
     authn::{self, Authenticator, KeyError, service_account::TokenKeys},
@@ -125,6 +126,7 @@ impl ApiServer {
         let dialer = dialer.with_generation(move || backend.generation());
         let network = Network { caches: caches.clone(), dialer: Arc::new(dialer) };
         let state = Arc::new(ServerState {
+            started: Timestamp::now(),
             audit: log.transpose().map_err(Error::Audit)?.map(Arc::new),
             quotas: Quotas::new(admission.charges_quotas(), caches.clone(), storage.clone()),
             admission,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use kontiki_access::{
     audit,
     authn::Authenticator,
@@ -34,6 +35,7 @@ use crate::{
 /// The state of one API server.
 pub struct ServerState {
     pub options: Options,
+    pub(crate) started: Timestamp,
     /// The resources of the API.
     pub catalogue: Arc<Catalogue>,
     /// API servers that have groups of their own.

@@ -21,6 +21,7 @@ mod early_agent;
 mod foundation;
 mod manifests;
 mod services;
+pub(crate) mod shown_flags;
 mod store_only;
 mod volumes;
 mod witness;
@@ -50,14 +51,14 @@ use kontiki_routes::paths::PREFIX;
 use kontiki_upgrade::signals::Signals;
 use tokio::sync::watch;
 
-use self::foundation::BaseServer;
+use self::{foundation::BaseServer, shown_flags::ShownFlags};
 use crate::{
     agent::{node, tunnels},
     metrics_ports,
 };
 
 /// Runs a server until it is stopped.
-pub(crate) async fn run(config: Server) -> Result<()> {
+pub(crate) async fn run(config: Server, flags: ShownFlags) -> Result<()> {
     if config.with_agent {
         preflight::check_server(&config)
             .context("a server also runs a worker, unless it is started with --no-agent")?;
@@ -79,7 +80,7 @@ pub(crate) async fn run(config: Server) -> Result<()> {
     } else if config.is_witness {
         Box::pin(witness::run(&config, &directory, &prepared, &tasks, &mut signals)).await
     } else {
-        Box::pin(run_kubernetes(&config, &directory, &prepared, &tasks, &mut signals)).await
+        Box::pin(run_kubernetes(&config, flags, &directory, &prepared, &tasks, &mut signals)).await
     };
     match outcome {
         Ok(()) => Ok(()),
@@ -89,12 +90,13 @@ pub(crate) async fn run(config: Server) -> Result<()> {
 
 async fn run_kubernetes(
     config: &Server,
+    flags: ShownFlags,
     directory: &DataDirectory,
     prepared: &Prepared,
     tasks: &Tasks,
     signals: &mut Signals,
 ) -> Result<()> {
-    let server = Running::start(config, directory, prepared, tasks).await?;
+    let server = Running::start(config, flags, directory, prepared, tasks).await?;
     let live = signals.unless_stopped(tasks, server.go_live(config, directory, prepared)).await;
     let outcome = match live {
         Ok(Some(())) => {
@@ -158,6 +160,7 @@ impl Running {
     /// Opens the store and serves the API, which may not be ready yet.
     async fn start(
         config: &Server,
+        flags: ShownFlags,
         directory: &DataDirectory,
         prepared: &Prepared,
         tasks: &Tasks,
@@ -167,7 +170,7 @@ impl Running {
             base.check_second_family()?;
             directory.save_state(&prepared.state)?;
         }
-        let options = api_options(config, prepared, &base.identities, base.api_address)?;
+        let options = api_options(config, flags, prepared, &base.identities, base.api_address)?;
         let roots = &options.cluster_roots;
         let tls = options.tls.server_config(&base.identities.api, roots, &base.api_tasks)?;
         base.clients.protect(&options.prefix);
@@ -378,6 +381,7 @@ fn own_client(api: &ApiServer) -> Client {
 
 fn api_options(
     config: &Server,
+    shown_flags: ShownFlags,
     prepared: &Prepared,
     identities: &ServerIdentities,
     api_address: SocketAddr,
@@ -405,6 +409,8 @@ fn api_options(
         default_unreachable_toleration: config.unreachable_toleration,
         service_accounts: config.service_accounts.load()?,
         tls: config.tls.load()?,
+        shown_flags,
+        switches: config.common.switches.clone(),
         ..kontiki_apiserver::Options::new(&config.common.node_name, api_address.ip(), secrets)
     };
     config.timeouts.apply(&mut options);

@@ -101,6 +101,8 @@ pub struct Record {
     open: Option<OpenRequest>,
     /// The authenticated user, before any impersonation.
     user: Arc<UserInfo>,
+    /// The verb that allowed a constrained impersonation.
+    pub impersonation_constraint: Option<&'static str>,
     /// The request body, if the level includes it.
     pub request_object: Option<Bytes>,
     /// The fields of `objectRef` that were taken from the object in the request body.
@@ -129,6 +131,7 @@ impl Record {
             id,
             open,
             user,
+            impersonation_constraint: None,
             request_object: None,
             object_fields: Vec::new(),
         })

@@ -10,6 +10,7 @@ pub mod bearer;
 pub mod bootstrap_token;
 pub mod certificate;
 pub mod config;
+pub mod extra_key;
 pub mod legacy_token;
 pub mod oidc;
 pub mod openid_metadata;

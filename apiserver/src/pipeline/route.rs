@@ -9,7 +9,7 @@ use kontiki_api::{Status, cluster_version::Feature};
 
 use super::{Flow, StageFuture};
 use crate::{
-    discovery, health, metrics, openapi,
+    diagnostics, discovery, health, metrics, openapi,
     request_context::RequestContext,
     response::{self, Body},
     reviews,
@@ -164,6 +164,8 @@ async fn serve_fixed_path(
             Ok(health::serve(state, context, parts[0], rest).await)
         }
         ["version"] => Ok(discovery::version()),
+        ["statusz"] if state.options.switches.statusz => diagnostics::serve_status(state, context),
+        ["flagz"] if state.options.switches.flagz => diagnostics::serve_flags(state, context),
         ["metrics"] => {
             let part = context.parts.extensions.get::<metrics::parts::Part>();
             scrape(state, context, part.map(|part| part.0))

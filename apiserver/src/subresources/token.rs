@@ -49,6 +49,12 @@ async fn run(
     check_identity(&request, &namespace, &name)?;
     let found = state.get_latest("", "serviceaccounts", &namespace, &name).await?;
     let account = found.ok_or_else(|| Status::not_found("", "serviceaccounts", &name))?.value();
+    let uid = meta::uid(&account);
+    if state.options.switches.token_request_uid {
+        check_uid(&request, &name, uid)?;
+    }
+    // Admission sees which account the token is for, even if the client named no UID.
+    request["metadata"]["uid"] = uid.into();
     let seconds_of =
         |request: &Value| request["spec"]["expirationSeconds"].as_i64().unwrap_or(SECONDS_DEFAULT);
     validate(seconds_of(&request), &name)?;
@@ -81,7 +87,7 @@ async fn run(
             node,
             pod,
             secret,
-            serviceaccount: Reference { name: name.clone(), uid: meta::uid(&account).to_owned() },
+            serviceaccount: Reference { name: name.clone(), uid: uid.to_owned() },
             warnafter: extended.then_some(now + seconds),
         },
         nbf: now,
@@ -92,7 +98,8 @@ async fn run(
         .map_err(|error| Status::internal_error(&format!("failed to generate token: {error}")))?;
     let expires = Timestamp::from_second(now + seconds)
         .map_err(|error| Status::internal_error(&error.to_string()))?;
-    request["metadata"] = json!({"name": name, "namespace": namespace, "creationTimestamp": null});
+    request["metadata"] =
+        json!({"name": name, "namespace": namespace, "uid": uid, "creationTimestamp": null});
     request["spec"]["audiences"] = audiences.into();
     request["spec"]["expirationSeconds"] = seconds.into();
     request["status"] = json!({"token": token, "expirationTimestamp": meta::time(expires)});
@@ -138,6 +145,18 @@ fn check_identity(request: &Value, namespace: &str, name: &str) -> Result<(), St
         }
         None => Ok(()),
     }
+}
+
+/// Refuses a request that was meant for an earlier account of the same name.
+fn check_uid(request: &Value, name: &str, account_uid: &str) -> Result<(), Status> {
+    let requested = meta::uid(request);
+    if requested.is_empty() || requested == account_uid {
+        return Ok(());
+    }
+    let why =
+        format!("the request has the UID {requested}, but the service account has {account_uid}");
+    let GroupVersionKind { group, kind, .. } = TOKEN_REQUEST;
+    Err(Status::conflict(ConflictReason::PreconditionFailed, group, kind, name, &why))
 }
 
 fn validate(seconds: i64, name: &str) -> Result<(), Status> {

@@ -137,7 +137,7 @@ fn read(offer: &str) -> Option<MediaRange> {
 }
 
 /// Parses a quality; an invalid one is 0, as upstream.
-fn thousandths(quality: &str) -> u16 {
+pub(crate) fn thousandths(quality: &str) -> u16 {
     let number = quality.parse::<f64>().unwrap_or(0.0).clamp(0.0, 1.0);
     #[expect(
         clippy::cast_possible_truncation,

@@ -173,3 +173,25 @@ async fn new_object_is_judged_before_its_resource_version() {
     assert_eq!(admin.create(SHIRTS, &invalid).await.code, 422);
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn observed_generations_that_a_client_writes_are_kept() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    establish(&admin).await;
+    let uri = format!("{DEFINITIONS}/shirts.example.com");
+    let mut status = admin.get(&uri).await.ok()["status"].take();
+    status["observedGeneration"] = json!(123);
+    for condition in status["conditions"].as_array_mut().unwrap() {
+        condition["observedGeneration"] = json!(123);
+    }
+    admin.merge(&format!("{uri}/status"), &json!({"status": status})).await.ok();
+    // A new name makes the server write the status again.
+    admin.merge(&uri, &json!({"spec": {"names": {"shortNames": ["tee"]}}})).await.ok();
+    let renamed =
+        until(&admin, &uri, |_, found| found["status"]["acceptedNames"]["shortNames"][0] == "tee")
+            .await;
+    assert_eq!(renamed["status"]["observedGeneration"], json!(123));
+    assert_eq!(renamed["status"]["conditions"], status["conditions"]);
+    cluster.stop().await;
+}

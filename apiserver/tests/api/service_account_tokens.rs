@@ -102,3 +102,20 @@ async fn configured_issuer_signs_once_all_servers_can_and_earlier_tokens_stay_va
     }
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn a_request_with_a_uid_gets_a_token_only_of_that_account() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let accounts = format!("{CORE}/serviceaccounts");
+    let account = admin.create(&accounts, &json!({"metadata": {"name": "web"}})).await.ok();
+    let uid = account["metadata"]["uid"].as_str().unwrap();
+    let path = format!("{accounts}/web/token");
+    let request = |uid: &str| json!({"metadata": {"uid": uid}, "spec": {}});
+    for asked in ["", uid] {
+        assert_eq!(admin.create(&path, &request(asked)).await.ok()["metadata"]["uid"], uid);
+    }
+    let refusal = admin.create(&path, &request("wrong-uid")).await.refusal();
+    assert!(refusal.starts_with("409 Conflict") && refusal.contains(uid), "{refusal}");
+    cluster.stop().await;
+}

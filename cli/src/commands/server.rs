@@ -31,6 +31,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+    let flags = server::shown_flags::from_settings(&settings)?;
     let mut config = kontiki_config::Server::from_settings(settings)?;
     linked_settings::check(arguments.config.as_deref(), &config.common.data_dir)?;
     let process = Process::begin(&config.common.data_dir, config.cluster_version);
@@ -50,5 +51,5 @@ pub(crate) fn run(arguments: &Arguments) -> Result<()> {
         on_thread_start = allocator::share_arena;
     }
     let drain = config.common.ingress.drain.clone();
-    super::daemon(server::run(config), process, &drain, on_thread_start)
+    super::daemon(server::run(config, flags), process, &drain, on_thread_start)
 }

@@ -1,7 +1,7 @@
 //! Feature gates. `gates.tsv` lists each Kubernetes gate with its value in Kontiki and its upstream
 //! default.
 
-use crate::{RejectedItem, State, check};
+use crate::{RejectedItem, State, check, switches};
 
 /// Returns the items of `A=true,B=false` that are invalid or differ from Kontiki's behaviour.
 pub fn check_feature_gates(list: &str) -> Vec<RejectedItem> {
@@ -9,6 +9,7 @@ pub fn check_feature_gates(list: &str) -> Vec<RejectedItem> {
     check(list, None, |name| match name.strip_prefix("kube:").unwrap_or(name) {
         "AllAlpha" => Some(State::Off),
         "AllBeta" => Some(State::Mixed),
+        name if switches::takes_both_values(name) => Some(State::Either),
         name => {
             let (_, values) = rows().find(|(gate, _)| *gate == name)?;
             Some(if values.starts_with("true") { State::On } else { State::Off })
@@ -33,7 +34,7 @@ mod tests {
         let refused = [
             ("SidecarContainers=false", CannotDisable),
             ("HPAScaleToZero=true", CannotEnable),
-            ("ComponentFlagz=true", CannotEnable),
+            ("APIServerTracing=true", CannotEnable),
             ("AllBeta=true", CannotEnable),
             ("AllBeta=false", CannotDisable),
             ("Sidecars=false", Unknown),

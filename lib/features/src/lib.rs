@@ -1,13 +1,15 @@
 //! Checks `--feature-gates` and `--runtime-config`.
 //!
-//! No feature can be toggled. An item that matches Kontiki's behaviour is accepted, so that
-//! settings from other clusters keep working. Every other item is rejected.
+//! Only the [`Switches`] can be toggled. An item that matches Kontiki's behaviour is accepted, so
+//! that settings from other clusters keep working. Every other item is rejected.
 
 mod apis;
 mod gates;
+mod switches;
 
 pub use apis::check_runtime_config;
 pub use gates::check_feature_gates;
+pub use switches::Switches;
 
 /// An item that is not accepted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,8 +37,18 @@ pub enum Reason {
 enum State {
     On,
     Off,
+    Either,
     /// The name covers several features, of which only some are on.
     Mixed,
+}
+
+/// Reads the spellings that Kubernetes' programs take.
+fn parse_bool(text: &str) -> Option<bool> {
+    match text.trim() {
+        "true" | "True" | "TRUE" | "t" | "T" | "1" => Some(true),
+        "false" | "False" | "FALSE" | "f" | "F" | "0" => Some(false),
+        _ => None,
+    }
 }
 
 /// Checks a comma-separated list. `bare` is the value for an item without `=VALUE`.
@@ -48,15 +60,11 @@ fn check(
     let items = list.split(',').map(str::trim).filter(|item| !item.is_empty());
     let refusal = |item: &str| {
         let (name, value) = item.split_once('=').unwrap_or((item, ""));
-        // The spellings that Kubernetes' programs take.
-        let value = match value.trim() {
-            "true" | "True" | "TRUE" | "t" | "T" | "1" => Some(true),
-            "false" | "False" | "FALSE" | "f" | "F" | "0" => Some(false),
-            "" => bare,
-            _ => None,
-        };
+        let value = if value.trim().is_empty() { bare } else { parse_bool(value) };
         let reason = match (state(name.trim()), value) {
-            (Some(State::On), Some(true)) | (Some(State::Off), Some(false)) => return None,
+            (Some(State::On), Some(true))
+            | (Some(State::Off), Some(false))
+            | (Some(State::Either), Some(_)) => return None,
             (_, None) => Reason::Malformed,
             (None, _) => Reason::Unknown,
             (_, Some(true)) => Reason::CannotEnable,

@@ -58,7 +58,7 @@ settings! {
         disable_network_policy: bool;
         /// How often the kubelet reports its node
         node_status_update_frequency: Duration, "TIME", default "10s";
-        /// Feature gates of Kubernetes; only values that equal Kontiki's behaviour are accepted
+        /// Feature gates of Kubernetes; most take only the value that equals Kontiki's behaviour
         feature_gates: Vec<String>, "NAME=BOOL";
         /// What is logged, as in info,kontiki_raft=debug
         log: String, "FILTER", default "info", prose "and openraft=error";
@@ -95,6 +95,7 @@ pub struct Common {
     pub worker: Worker,
     /// Whether `--profile cis` is given.
     pub is_cis: bool,
+    pub switches: kontiki_features::Switches,
     pub data_dir: PathBuf,
     pub join: Option<String>,
     pub token: Option<String>,
@@ -136,6 +137,7 @@ impl Common {
             eviction,
             ingress: Ingress::from_settings(ingress, own_ports)?,
             worker: Worker::from_settings(worker, settings.container_runtime_endpoint.as_deref())?,
+            switches: features::switches(settings.feature_gates.as_deref()),
             is_cis: settings.is_cis(),
             kubelet_port: settings.kubelet_port(),
             pod_logs_dir: settings.pod_logs_dir(),

@@ -60,7 +60,7 @@ settings! {
         allow_privileged: bool, default "true";
         /// Verbosity; from 4 on, the log has debug messages
         v: u32, "LEVEL", default "0";
-        /// Feature gates; only values that equal Kontiki's behaviour are accepted
+        /// Feature gates; most take only the value that equals Kontiki's behaviour
         feature_gates: Vec<String>, "NAME=BOOL";
         /// API versions that are on or off; only values that equal what Kontiki serves are accepted
         runtime_config: Vec<String>, "API=BOOL";
@@ -118,6 +118,7 @@ impl EnvtestSettings {
         options.service_cidrs = self.service_cluster_ip_range();
         options.advertise_address = self.advertise_address.unwrap_or(options.advertise_address);
         options.advertise_port = self.secure_port();
+        options.switches = features::switches(self.feature_gates.as_deref());
         options.has_ingress = false;
         options.has_local_volumes = false;
         Ok(())

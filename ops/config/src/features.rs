@@ -1,12 +1,20 @@
-//! `--feature-gates` and `--runtime-config`, which are validated but change nothing.
+//! `--feature-gates` and `--runtime-config`, of which most items are only validated.
 
 use anyhow::{Result, ensure};
 use kontiki_api::catalogue::Catalogue;
-use kontiki_features::RejectedItem;
+use kontiki_features::{RejectedItem, Switches};
 
 pub(crate) fn check_gates(items: Option<&[String]>) -> Result<()> {
     let list = items.unwrap_or_default().join(",");
     refuse("--feature-gates", &kontiki_features::check_feature_gates(&list))
+}
+
+pub(crate) fn switches(items: Option<&[String]>) -> Switches {
+    let switches = Switches::from_list(&items.unwrap_or_default().join(","));
+    for gate in &switches.ignored {
+        tracing::warn!("--feature-gates {gate}=false: this feature is always on; remove the item");
+    }
+    switches
 }
 
 pub(crate) fn check_apis(items: Option<&[String]>) -> Result<()> {

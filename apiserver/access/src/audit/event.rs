@@ -35,8 +35,11 @@ pub(super) fn build(
         "requestReceivedTimestamp": micro_time(request.received),
         "stageTimestamp": micro_time(Timestamp::now()),
     });
-    if *request.user != record.user {
+    if *request.user != record.user || record.impersonation_constraint.is_some() {
         event["impersonatedUser"] = user(request.user);
+    }
+    if let Some(constraint) = record.impersonation_constraint {
+        event["authenticationMetadata"] = json!({"impersonationConstraint": constraint});
     }
     if info.is_resource {
         event["objectRef"] = reference(record, request);

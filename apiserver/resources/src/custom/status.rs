@@ -154,10 +154,14 @@ fn set(status: &mut Value, name: &str, is: bool, reason: &str, message: &str, no
     let value = if is { "True" } else { "False" };
     let before = find(status, name).filter(|before| before["status"] == value);
     let since = before.map_or_else(|| meta::time(now).into(), |b| b["lastTransitionTime"].clone());
-    let condition = json!({
+    let mut condition = json!({
         "type": name, "status": value, "lastTransitionTime": since, "reason": reason,
         "message": message,
     });
+    // As in Kubernetes, only clients write this field.
+    if let Some(generation) = find(status, name).and_then(|known| known.get("observedGeneration")) {
+        condition["observedGeneration"] = generation.clone();
+    }
     if !status["conditions"].is_array() {
         status["conditions"] = json!([]);
     }

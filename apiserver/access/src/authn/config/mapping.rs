@@ -1,18 +1,18 @@
 //! Validates and compiles the rules and mappings of a JWT authenticator. Invalid entries are
 //! reported and skipped, so the result is usable only if there are no errors.
 
-use kontiki_api::{
-    field::{Error, Errors, Path},
-    names,
-};
+use kontiki_api::field::{Error, Errors, Path};
 
 use super::{
     format::{ClaimRule, Extra, Jwt, Prefixed, UserRule},
     unique,
 };
-use crate::authn::oidc::{
-    expression::{Expression, Variable},
-    mapping::{Attribute, Mapping, Rule},
+use crate::authn::{
+    extra_key,
+    oidc::{
+        expression::{Expression, Variable},
+        mapping::{Attribute, Mapping, Rule},
+    },
 };
 
 const BOTH: &str = "claim and expression exclude each other";
@@ -140,9 +140,8 @@ fn extra(errors: &mut Errors, at: &Path, given: &[Extra]) -> Vec<(String, Expres
 }
 
 fn check_extra_key(errors: &mut Errors, at: &Path, key: &str) {
-    let (domain, path) = key.split_once('/').unwrap_or_default();
-    let fits = |c: char| matches!(c, 'a'..='z' | '0'..='9') || "/-._~%!$&'()*+,;=:".contains(c);
-    if path.is_empty() || !path.chars().all(fits) || !names::dns1123_subdomain(domain).is_empty() {
+    let (domain, _) = key.split_once('/').unwrap_or_default();
+    if !extra_key::is_valid(key) {
         let why = "must be a domain and a path in lowercase, such as example.com/tenant";
         errors.push(Error::invalid(at, key, why));
     } else if [".k8s.io", ".kubernetes.io"].iter().any(|end| format!(".{domain}").ends_with(end)) {
