@@ -26,6 +26,8 @@ pub struct Options {
     pub prefix: String,
     /// Ranges of Service addresses, at most one per family, the primary first.
     pub service_cidrs: Vec<IpNet>,
+    /// Whether the built-in DNS is enabled, so that its settings are checked.
+    pub has_dns: bool,
     /// Whether the built-in Ingress is enabled, and so gets an IngressClass.
     pub has_ingress: bool,
     /// Whether local volumes are enabled, and so get a StorageClass.
@@ -107,6 +109,7 @@ impl Options {
         Options {
             name: name.to_owned(),
             prefix: crate::storage::DEFAULT_PREFIX.to_owned(),
+            has_dns: true,
             has_ingress: true,
             has_local_volumes: true,
             service_cidrs: vec!["10.43.0.0/16".parse().expect("a range")],

@@ -399,6 +399,7 @@ fn api_options(
     let range = cluster.service_node_port_range;
     let mut options = kontiki_apiserver::Options {
         service_cidrs: cluster.service_cidr.clone(),
+        has_dns: cluster.runs(kontiki_config::Component::Dns),
         has_ingress: cluster.runs(kontiki_config::Component::Ingress),
         node_ports: range.first..=range.last,
         is_worker: config.with_agent,

@@ -6,6 +6,7 @@
 
 mod cache;
 pub mod fallback;
+mod lookup;
 mod message;
 pub(crate) mod removal;
 pub mod server;

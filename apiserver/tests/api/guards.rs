@@ -152,3 +152,18 @@ async fn what_is_stored_can_be_read_in_a_list() {
     assert_eq!(admin.get(REVISIONS).await.ok()["items"].as_array().map(Vec::len), Some(1));
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn settings_that_the_dns_would_ignore_are_refused() {
+    const MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let settings = |hosts| json!({"metadata": {"name": "kube-dns"}, "data": {"hosts": hosts}});
+    let invalid = settings("nas 192.0.2.1");
+    let refused = admin.create(MAPS, &invalid).await.refusal();
+    assert!(refused.contains("data[hosts]") && refused.contains("line 1 begins"), "{refused}");
+    admin.create("/api/v1/namespaces/default/configmaps", &invalid).await.ok();
+    admin.create(MAPS, &settings("192.0.2.1 nas")).await.ok();
+    assert_eq!(admin.merge(&format!("{MAPS}/kube-dns"), &invalid).await.code, 422);
+    cluster.stop().await;
+}

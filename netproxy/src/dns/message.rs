@@ -48,6 +48,14 @@ pub(super) fn encode(answer: &Message, limit: u16) -> Vec<u8> {
     if whole.len() <= usize::from(limit) {
         return whole;
     }
+    // Additional records only save further queries, so a response without them is complete.
+    if !answer.additionals.is_empty() {
+        let mut bare = answer.clone();
+        bare.additionals.clear();
+        if let Some(bytes) = bare.to_vec().ok().filter(|bytes| bytes.len() <= usize::from(limit)) {
+            return bytes;
+        }
+    }
     truncate(answer, usize::from(limit)).to_vec().unwrap_or_default()
 }
 
@@ -113,6 +121,10 @@ mod tests {
             assert!(bytes.len() <= usize::from(limit));
             assert_eq!((seen.answers.len(), seen.metadata.truncation), (kept, kept < count.into()));
         }
+        let mut crowded = answer(10);
+        crowded.add_additionals(answer(100).answers);
+        let seen = Message::from_vec(&encode(&crowded, 512)).expect("a message");
+        assert_eq!((seen.answers.len(), seen.metadata.truncation), (10, false));
     }
 
     #[test]

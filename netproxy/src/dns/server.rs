@@ -29,6 +29,7 @@ use tokio::{
 };
 
 use super::{
+    lookup::{Lookup, look_up},
     message::{decode, encode, respond, udp_limit},
     upstream::{Upstreams, read_framed, write_framed},
     zone::{Resolution, Zone},
@@ -211,33 +212,18 @@ impl Server {
         if query.query_class() != DNSClass::IN {
             return Decision::Answer(respond(request, ResponseCode::Refused));
         }
-        let mut outcome =
-            self.zone.resolve(&self.observed.read(), query.name(), query.query_type());
-        let mut alias = None;
-        if let Resolution::Alias(record, target) = outcome {
-            let kind = query.query_type();
-            if kind == RecordType::CNAME {
-                outcome = Resolution::Records(vec![*record]);
-            } else {
-                outcome = self.zone.resolve(&self.observed.read(), &target, kind);
-                // Only one alias inside the cluster is followed, to avoid loops.
-                if matches!(outcome, Resolution::Alias(..)) {
-                    outcome = Resolution::NoData;
-                }
-                if outcome == Resolution::NotInZone {
-                    let query = Query::query(target, kind);
-                    return Decision::Forward(Some(Box::new(Alias { record: *record, query })));
-                }
-                alias = Some(*record);
-            }
+        let kind = query.query_type();
+        let settings = self.upstreams.settings().read();
+        let lookup = look_up(&self.zone, &settings, &self.observed.read(), query.name(), kind);
+        let Lookup { aliases, name, resolution } = lookup;
+        if resolution == Resolution::NotInZone {
+            let query = Query::query(name, kind);
+            return Decision::Forward(Box::new(OutsideQuery { aliases, query }));
         }
-        if outcome == Resolution::NotInZone {
-            return Decision::Forward(None);
-        }
-        Decision::Answer(self.answer(request, alias, outcome))
+        Decision::Answer(self.answer(request, aliases, resolution))
     }
 
-    fn answer(&self, request: &Message, alias: Option<Record>, outcome: Resolution) -> Message {
+    fn answer(&self, request: &Message, aliases: Vec<Record>, outcome: Resolution) -> Message {
         let is_missing = matches!(outcome, Resolution::NxDomain | Resolution::NoData);
         if is_missing && !self.observed.is_synced() {
             return respond(request, ResponseCode::ServFail);
@@ -248,10 +234,14 @@ impl Server {
         };
         let mut answer = respond(request, code);
         answer.metadata.authoritative = true;
-        answer.add_answers(alias);
+        answer.add_answers(aliases);
         if let Resolution::Records(mut records) = outcome {
-            // Clients use the first address, so shuffle them.
-            records.shuffle(&mut rand::rng());
+            // Clients use the first address, so shuffle them. The first name of an address is its
+            // main one.
+            if records.first().is_some_and(|first| first.record_type() != RecordType::PTR) {
+                records.shuffle(&mut rand::rng());
+            }
+            answer.add_additionals(self.zone.additional_records(&self.observed.read(), &records));
             answer.add_answers(records);
         } else {
             answer.add_authority(self.zone.start_of_authority());
@@ -264,37 +254,36 @@ impl Server {
         &self,
         request: &Message,
         raw: &[u8],
-        target: Option<Box<Alias>>,
+        target: Box<OutsideQuery>,
         over_tcp: bool,
     ) -> Vec<u8> {
         let limit = if over_tcp { u16::MAX } else { udp_limit(request) };
         let failed = || encode(&respond(request, ResponseCode::ServFail), limit);
-        let Some(alias) = target else {
-            let Some(query) = request.queries.first() else { return failed() };
+        let OutsideQuery { aliases, query } = *target;
+        if aliases.is_empty() {
             let answer = self.upstreams.forward(query.name(), raw, over_tcp).await;
             return answer.unwrap_or_else(failed);
-        };
-        let mut query = Message::query();
-        query.metadata.recursion_desired = true;
-        query.add_query(alias.query);
-        let Some(found) = self.upstreams.resolve(&query).await else { return failed() };
+        }
+        let mut question = Message::query();
+        question.metadata.recursion_desired = true;
+        question.add_query(query);
+        let Some(found) = self.upstreams.resolve(&question).await else { return failed() };
         let mut answer = respond(request, found.metadata.response_code);
-        answer.add_answer(alias.record);
+        answer.add_answers(aliases);
         answer.add_answers(found.answers);
         encode(&answer, limit)
     }
 }
 
-/// An ExternalName service: its CNAME record, and the query for its target.
-struct Alias {
-    record: Record,
+/// A query for the resolvers, and the CNAME records that have led to it.
+struct OutsideQuery {
+    aliases: Vec<Record>,
     query: Query,
 }
 
 enum Decision {
     Answer(Message),
-    /// Forward the query, or the target of an alias.
-    Forward(Option<Box<Alias>>),
+    Forward(Box<OutsideQuery>),
 }
 
 fn type_label(request: &Message) -> &'static str {
@@ -307,6 +296,8 @@ fn type_label(request: &Message) -> &'static str {
     }
 }
 
+#[cfg(test)]
+mod coredns;
 #[cfg(test)]
 mod fuzz;
 

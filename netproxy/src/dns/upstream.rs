@@ -57,9 +57,13 @@ impl Upstreams {
         Upstreams { files, own: own.to_vec(), ..Upstreams::default() }
     }
 
+    pub(super) fn settings(&self) -> &settings::Shared {
+        &self.settings
+    }
+
     /// The resolvers for a name.
     async fn servers_for(&self, name: &Name) -> Vec<SocketAddr> {
-        let configured = self.settings.read().servers(name).map(<[SocketAddr]>::to_vec);
+        let configured = self.settings.read().resolvers.for_name(name).map(<[SocketAddr]>::to_vec);
         match configured {
             Some(servers) => {
                 servers.into_iter().filter(|server| !self.own.contains(&server.ip())).collect()

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! SERVICE.NS.svc.DOMAIN                  A/AAAA  cluster addresses, or ready endpoints if headless
-//! HOSTNAME.SERVICE.NS.svc.DOMAIN         A/AAAA  that endpoint
-//! _PORT._PROTO.SERVICE.NS.svc.DOMAIN     SRV     the service, or each endpoint by its hostname
+//!                                        SRV     each port of these
+//! HOSTNAME.SERVICE.NS.svc.DOMAIN         both    only that endpoint
+//! _PORT._PROTO.SERVICE.NS.svc.DOMAIN     both    only that port
 //! 10-42-1-2.NS.pod.DOMAIN                A/AAAA  the address in the name
 //! 1.0.43.10.in-addr.arpa                 PTR     the service or endpoint with that address
 //! ```
@@ -11,24 +12,27 @@
 //! An existing name without a record of the requested type (NODATA) differs from a missing name
 //! (NXDOMAIN): resolvers continue with their search list only after the latter.
 
-use std::net::IpAddr;
+mod targets;
+
+use std::{collections::BTreeSet, net::IpAddr};
 
 use hickory_proto::rr::{
     Name, RData, Record, RecordType,
     rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT},
 };
 use ipnet::IpNet;
-use k8s_openapi::api::core::v1::{Service, ServicePort};
+use k8s_openapi::api::core::v1::Service;
 use kontiki_client::ObjectKey;
-use kontiki_feed::{Endpoint, EndpointSlice};
 
-use crate::{
-    observed::State,
-    plan::{Protocol, cluster_addresses},
-};
+use self::targets::{Selection, Target};
+use crate::{observed::State, plan::cluster_addresses};
 
 /// The TTL of records in seconds, as in CoreDNS.
 const TTL: u32 = 5;
+
+/// With more hosts, an answer gets no additional records, because each costs a search of all
+/// endpoints.
+const ADDITIONAL_HOSTS_MAX: usize = 50;
 
 /// The version of the Kubernetes DNS specification.
 const SPECIFICATION: &str = "1.1.0";
@@ -49,7 +53,7 @@ pub enum Resolution {
     /// These records.
     Records(Vec<Record>),
     /// An alias, with the name that has to be resolved next.
-    Alias(Box<Record>, Name),
+    Alias(Name),
     /// The name exists without a record of this type.
     NoData,
     /// The name does not exist.
@@ -68,7 +72,7 @@ impl Zone {
 
     pub fn resolve(&self, state: &State, name: &Name, kind: RecordType) -> Resolution {
         let data = if self.domain.zone_of(name) {
-            self.forward(state, name)
+            self.forward(state, name, kind)
         } else if let Some(address) = reverse_address(name) {
             if !self.ranges.iter().any(|range| range.contains(&address)) {
                 return Resolution::NotInZone;
@@ -78,13 +82,31 @@ impl Zone {
             return Resolution::NotInZone;
         };
         let Some(data) = data else { return Resolution::NxDomain };
-        let record = |data: RData| Record::from_rdata(name.clone(), TTL, data);
         if let Some(RData::CNAME(target)) = data.first() {
-            return Resolution::Alias(Box::new(record(data[0].clone())), target.0.clone());
+            return Resolution::Alias(target.0.clone());
         }
         let wanted = data.into_iter().filter(|data| data.record_type() == kind);
-        let records: Vec<Record> = wanted.map(record).collect();
+        let records: Vec<Record> = wanted.map(|data| record(name, data)).collect();
         if records.is_empty() { Resolution::NoData } else { Resolution::Records(records) }
+    }
+
+    /// The addresses of the hosts that SRV and NS records name.
+    pub fn additional_records(&self, state: &State, answers: &[Record]) -> Vec<Record> {
+        let hosts = answers.iter().filter_map(|answer| match &answer.data {
+            RData::SRV(service) => Some(&service.target),
+            RData::NS(server) => Some(&server.0),
+            _ => None,
+        });
+        let hosts: BTreeSet<&Name> = hosts.collect();
+        if hosts.len() > ADDITIONAL_HOSTS_MAX {
+            return Vec::new();
+        }
+        let mut records = Vec::new();
+        for host in hosts {
+            let addresses = self.forward(state, host, RecordType::A).into_iter().flatten();
+            records.extend(addresses.map(|data| record(host, data)));
+        }
+        records
     }
 
     /// The SOA record, which contains the TTL of negative responses.
@@ -94,8 +116,8 @@ impl Zone {
         Record::from_rdata(self.domain.clone(), TTL, RData::SOA(soa))
     }
 
-    /// All records at a name of the domain; none if the name does not exist.
-    fn forward(&self, state: &State, name: &Name) -> Option<Vec<RData>> {
+    /// The records at a name of the domain, at least those of one type; none if the name does not exist.
+    fn forward(&self, state: &State, name: &Name, kind: RecordType) -> Option<Vec<RData>> {
         let name = name.to_lowercase();
         let labels: Vec<String> =
             name.iter().map(|label| String::from_utf8_lossy(label).into_owned()).collect();
@@ -103,6 +125,9 @@ impl Zone {
         let labels: Vec<&str> = labels[..own].iter().map(String::as_str).collect();
         let exists = |exists: bool| exists.then(Vec::new);
         let own_data = || Some(self.addresses.iter().copied().map(address_data).collect());
+        let service_data = |namespace: &str, service: &str, selection: Selection<'_>| {
+            self.service_data(state, &ObjectKey::new(namespace, service), selection, kind)
+        };
         match labels[..] {
             [] => {
                 let server = RData::NS(NS(self.name(&["ns", "dns"])?));
@@ -113,25 +138,24 @@ impl Zone {
             ["ns", "dns"] => own_data(),
             // Helm charts configure this name as the resolver of their nginx.
             ["kube-dns", "kube-system", "svc"] => {
-                service_data(state, &ObjectKey::new("kube-system", "kube-dns")).or_else(own_data)
+                service_data("kube-system", "kube-dns", Selection::All).or_else(own_data)
             }
             [namespace, "svc"] => {
                 exists(namespace == "kube-system" || state.has_namespace(namespace))
             }
-            [service, namespace, "svc"] => service_data(state, &ObjectKey::new(namespace, service)),
-            [label, service, namespace, "svc"] => {
-                let key = ObjectKey::new(namespace, service);
-                match label.strip_prefix('_') {
-                    Some(protocol) => {
-                        let ports = ports(state.service(&key)?, protocol);
-                        exists(ports.count() > 0)
-                    }
-                    None => hostname_data(state, &key, label),
+            [service, namespace, "svc"] => service_data(namespace, service, Selection::All),
+            [label, service, namespace, "svc"] => match label.strip_prefix('_') {
+                // Resolvers may take a missing name as proof that none exists below it (RFC 8020).
+                Some(protocol) => {
+                    let ports = Selection::Port { name: "", protocol };
+                    exists(service_data(namespace, service, ports).is_some())
                 }
-            }
+                None => service_data(namespace, service, Selection::Hostname(label)),
+            },
             [port, protocol, service, namespace, "svc"] => {
-                let (port, protocol) = (port.strip_prefix('_')?, protocol.strip_prefix('_')?);
-                self.port_data(state, &ObjectKey::new(namespace, service), port, protocol)
+                let name = port.strip_prefix('_').unwrap_or(port);
+                let protocol = protocol.strip_prefix('_').unwrap_or(protocol);
+                service_data(namespace, service, Selection::Port { name, protocol })
             }
             [address, _, "pod"] => Some(vec![address_data(dashed_address(address)?)]),
             _ => None,
@@ -148,46 +172,61 @@ impl Zone {
                 own.extend(self.name(&[&key.name, &key.namespace, "svc"]));
                 continue;
             }
-            let endpoints = ready_endpoints(state, key);
-            let here = endpoints.into_iter().find(|(_, found)| *found == address);
-            let label = here.map(|(endpoint, address)| hostname(&endpoint, address));
-            let name =
-                label.and_then(|label| self.name(&[&label, &key.name, &key.namespace, "svc"]));
+            let slices = state.slices(key);
+            let mut all = slices.iter().flat_map(|slice| targets::of_slice(slice, Selection::All));
+            let target = all.find(|target| target.address == address);
+            let name = target.and_then(|target| self.target_name(key, &target));
             if is_headless(service) { &mut headless } else { &mut others }.extend(name);
         }
         let names = [own, headless, others].into_iter().find(|names| !names.is_empty())?;
         Some(names.into_iter().map(|name| RData::PTR(PTR(name))).collect())
     }
 
-    fn port_data(
+    /// The SRV records or the addresses of a part of a Service; none if there is no such part.
+    fn service_data(
         &self,
         state: &State,
         key: &ObjectKey,
-        port: &str,
-        protocol: &str,
+        selection: Selection<'_>,
+        kind: RecordType,
     ) -> Option<Vec<RData>> {
         let service = state.service(key)?;
-        let named = |found: &&ServicePort| found.name.as_deref() == Some(port);
-        let number = ports(service, protocol).find(named)?.port;
-        let srv = |port: u16, target: Name| RData::SRV(SRV::new(0, 100, port, target));
-        if !is_headless(service) {
-            let target = self.name(&[&key.name, &key.namespace, "svc"])?;
-            return Some(vec![srv(u16::try_from(number).ok()?, target)]);
+        let spec = service.spec.as_ref()?;
+        if spec.type_.as_deref() == Some("ExternalName") {
+            let mut target = Name::from_utf8(spec.external_name.as_deref()?).ok()?;
+            target.set_fqdn(true);
+            return matches!(selection, Selection::All).then(|| vec![RData::CNAME(CNAME(target))]);
         }
-        let mut data = Vec::new();
-        for slice in state.slices(key) {
-            let mut slice_ports = slice.ports.iter().flatten();
-            let same = slice_ports.find(|found| found.name.as_deref() == Some(port));
-            let Some(number) = same.and_then(|found| u16::try_from(found.port?).ok()) else {
-                continue;
-            };
-            for (endpoint, address) in ready_in(&slice) {
-                let label = hostname(endpoint, address);
-                let target = self.name(&[&label, &key.name, &key.namespace, "svc"])?;
-                data.push(srv(number, target));
+        let slices;
+        let targets = if is_headless(service) || matches!(selection, Selection::Hostname(_)) {
+            slices = state.slices(key);
+            slices.iter().flat_map(|slice| targets::of_slice(slice, selection)).collect()
+        } else {
+            targets::of_service(service, selection)
+        };
+        if targets.is_empty() {
+            return None;
+        }
+        if kind != RecordType::SRV {
+            let addresses: BTreeSet<IpAddr> = targets.iter().map(|target| target.address).collect();
+            return Some(addresses.into_iter().map(address_data).collect());
+        }
+        // CoreDNS shares a weight of 100 among the targets before it removes duplicates.
+        let weight = u16::try_from(100 / targets.len()).unwrap_or(0).max(1);
+        let named = |target: &Target<'_>| Some((target.port?, self.target_name(key, target)?));
+        let unique: BTreeSet<(u16, Name)> = targets.iter().filter_map(named).collect();
+        let data = |(port, name)| RData::SRV(SRV::new(0, weight, port, name));
+        Some(unique.into_iter().map(data).collect())
+    }
+
+    fn target_name(&self, service: &ObjectKey, target: &Target<'_>) -> Option<Name> {
+        let ObjectKey { namespace, name } = service;
+        match target.endpoint {
+            Some(endpoint) => {
+                self.name(&[&targets::hostname(endpoint, target.address), name, namespace, "svc"])
             }
+            None => self.name(&[name, namespace, "svc"]),
         }
-        (!data.is_empty()).then_some(data)
     }
 
     fn name(&self, labels: &[&str]) -> Option<Name> {
@@ -196,35 +235,8 @@ impl Zone {
     }
 }
 
-fn service_data(state: &State, key: &ObjectKey) -> Option<Vec<RData>> {
-    let service = state.service(key)?;
-    let spec = service.spec.as_ref()?;
-    if spec.type_.as_deref() == Some("ExternalName") {
-        let mut target = Name::from_utf8(spec.external_name.as_deref()?).ok()?;
-        target.set_fqdn(true);
-        return Some(vec![RData::CNAME(CNAME(target))]);
-    }
-    if !is_headless(service) {
-        return Some(addresses_of(service).map(address_data).collect());
-    }
-    let endpoints = ready_endpoints(state, key);
-    let data: Vec<_> = endpoints.into_iter().map(|(_, address)| address_data(address)).collect();
-    (!data.is_empty()).then_some(data)
-}
-
-fn hostname_data(state: &State, key: &ObjectKey, label: &str) -> Option<Vec<RData>> {
-    state.service(key)?;
-    let endpoints = ready_endpoints(state, key).into_iter();
-    let same = endpoints.filter(|(endpoint, address)| hostname(endpoint, *address) == label);
-    let data: Vec<_> = same.map(|(_, address)| address_data(address)).collect();
-    (!data.is_empty()).then_some(data)
-}
-
-fn ports<'a>(service: &'a Service, protocol: &'a str) -> impl Iterator<Item = &'a ServicePort> {
-    let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
-    ports.filter(move |port| {
-        Protocol::parse(port.protocol.as_deref()).is_some_and(|found| found.name() == protocol)
-    })
+pub(super) fn record(name: &Name, data: RData) -> Record {
+    Record::from_rdata(name.clone(), TTL, data)
 }
 
 fn is_headless(service: &Service) -> bool {
@@ -235,42 +247,16 @@ fn addresses_of(service: &Service) -> impl Iterator<Item = IpAddr> {
     service.spec.iter().flat_map(cluster_addresses)
 }
 
-fn ready_endpoints(state: &State, key: &ObjectKey) -> Vec<(Endpoint, IpAddr)> {
-    let slices = state.slices(key);
-    let all = slices.iter().flat_map(|slice| ready_in(slice).map(|(e, a)| (e.clone(), a)));
-    let mut all: Vec<_> = all.collect();
-    all.sort_by_key(|(_, address)| *address);
-    all.dedup_by_key(|(_, address)| *address);
-    all
-}
-
-fn ready_in(slice: &EndpointSlice) -> impl Iterator<Item = (&Endpoint, IpAddr)> {
-    slice
-        .endpoints
-        .iter()
-        .filter(|endpoint| endpoint.is_ready())
-        .map(|endpoint| (endpoint, endpoint.address))
-}
-
-/// The label of an endpoint: its hostname if it has one, else its address.
-fn hostname(endpoint: &Endpoint, address: IpAddr) -> String {
-    endpoint
-        .details()
-        .hostname
-        .clone()
-        .unwrap_or_else(|| address.to_string().replace(['.', ':'], "-"))
-}
-
 fn dashed_address(label: &str) -> Option<IpAddr> {
     label.replace('-', ".").parse().ok().or_else(|| label.replace('-', ":").parse().ok())
 }
 
-fn reverse_address(name: &Name) -> Option<IpAddr> {
+pub(super) fn reverse_address(name: &Name) -> Option<IpAddr> {
     let range = name.to_lowercase().parse_arpa_name().ok()?;
     (range.prefix_len() == range.max_prefix_len()).then(|| range.addr())
 }
 
-fn address_data(address: IpAddr) -> RData {
+pub(super) fn address_data(address: IpAddr) -> RData {
     match address {
         IpAddr::V4(address) => RData::A(A(address)),
         IpAddr::V6(address) => RData::AAAA(AAAA(address)),

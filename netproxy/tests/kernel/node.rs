@@ -291,6 +291,7 @@ fn proxy_follows_api_and_works_without_it() {
         assert_eq!(resolve("example.org.", false), "192.0.2.80");
         assert_eq!(resolve("other.org.", false), "Non-Existent Domain");
         assert_eq!(resolve("db.corp.example.", false), "192.0.2.99");
+        assert_eq!(resolve("n2.", false), "10.99.0.12");
         assert_eq!(resolve("far.default.svc.cluster.local.", false), "example.org. 192.0.2.80");
         let crowd = resolve("crowd.default.svc.cluster.local.", true);
         assert_eq!(crowd.split(' ').count(), 51, "{crowd}");

@@ -119,6 +119,7 @@ impl EnvtestSettings {
         options.advertise_address = self.advertise_address.unwrap_or(options.advertise_address);
         options.advertise_port = self.secure_port();
         options.switches = features::switches(self.feature_gates.as_deref());
+        options.has_dns = false;
         options.has_ingress = false;
         options.has_local_volumes = false;
         Ok(())

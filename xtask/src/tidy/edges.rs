@@ -8,7 +8,7 @@ use super::SourceFile;
 /// `docs/dev/architecture.md`. The last row that matches a crate applies.
 #[rustfmt::skip]
 const ALLOWED: &[(&str, &str)] = &[
-    ("apiserver",                "apiserver raft lib/api lib/base lib/cel lib/features lib/json link/tunnel"),
+    ("apiserver",                "apiserver raft lib/api lib/base lib/cel lib/dns-settings lib/features lib/json link/tunnel"),
     ("apiserver/access",         "apiserver/webhook lib/api lib/base lib/cel lib/client lib/files lib/json lib/routing"),
     ("apiserver/admission",      "apiserver/webhook lib"),
     ("apiserver/grpc",           "lib"),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kontiki_api::typed::Object;
+use kontiki_feed::EndpointSlice;
 
 use super::*;
 use crate::observed::Observed;
@@ -67,7 +68,7 @@ fn ask(state: &State, name: &str, kind: &str) -> String {
             let data: Vec<_> = records.iter().map(|record| record.data.to_string()).collect();
             data.join("; ")
         }
-        Resolution::Alias(_, target) => format!("alias {target}"),
+        Resolution::Alias(target) => format!("alias {target}"),
         Resolution::NoData => "no data".to_owned(),
         Resolution::NxDomain => "no such name".to_owned(),
         Resolution::NotInZone => "not ours".to_owned(),
@@ -88,8 +89,8 @@ fn dns_records_follow_the_specification() {
         ("example.org.shop.svc.cluster.local.", "A", "no such name"),
         ("example.org.svc.cluster.local.", "A", "no such name"),
         ("example.org.cluster.local.", "A", "no such name"),
-        ("_http._tcp.web.shop.svc.cluster.local.", "SRV", "0 100 80 web.shop.svc.cluster.local."),
-        ("_dns._udp.web.shop.svc.cluster.local.", "SRV", "0 100 53 web.shop.svc.cluster.local."),
+        ("_http._tcp.web.shop.svc.cluster.local.", "SRV", "0 50 80 web.shop.svc.cluster.local."),
+        ("_dns._udp.web.shop.svc.cluster.local.", "SRV", "0 50 53 web.shop.svc.cluster.local."),
         ("_http._udp.web.shop.svc.cluster.local.", "SRV", "no such name"),
         ("_tcp.web.shop.svc.cluster.local.", "A", "no data"),
         ("_sctp.web.shop.svc.cluster.local.", "A", "no such name"),
@@ -102,8 +103,8 @@ fn dns_records_follow_the_specification() {
         (
             "_db._tcp.db.shop.svc.cluster.local.",
             "SRV",
-            "0 100 15432 db-0.db.shop.svc.cluster.local.; \
-             0 100 15432 10-42-1-3.db.shop.svc.cluster.local.",
+            "0 50 15432 10-42-1-3.db.shop.svc.cluster.local.; \
+             0 50 15432 db-0.db.shop.svc.cluster.local.",
         ),
         ("far.shop.svc.cluster.local.", "A", "alias example.org."),
         ("10-42-1-2.shop.pod.cluster.local.", "A", "10.42.1.2"),

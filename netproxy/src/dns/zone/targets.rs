@@ -1,0 +1,85 @@
+//! The addresses and ports behind the names of a Service.
+
+use std::net::IpAddr;
+
+use k8s_openapi::api::core::v1::Service;
+use kontiki_feed::{Endpoint, EndpointSlice};
+
+use crate::plan::cluster_addresses;
+
+/// The part of a Service that a name asks for.
+#[derive(Clone, Copy)]
+pub(super) enum Selection<'a> {
+    All,
+    Hostname(&'a str),
+    /// An empty name or protocol matches every port.
+    Port {
+        name: &'a str,
+        protocol: &'a str,
+    },
+}
+
+pub(super) struct Target<'a> {
+    /// This is `None` for an address of the Service itself.
+    pub(super) endpoint: Option<&'a Endpoint>,
+    pub(super) address: IpAddr,
+    pub(super) port: Option<u16>,
+}
+
+impl Selection<'_> {
+    fn has_port(self, port_name: Option<&str>, port_protocol: Option<&str>) -> bool {
+        let Selection::Port { name, protocol } = self else { return true };
+        let matches =
+            |wanted: &str, found: &str| wanted.is_empty() || wanted.eq_ignore_ascii_case(found);
+        matches(name, port_name.unwrap_or_default())
+            && matches(protocol, port_protocol.unwrap_or("TCP"))
+    }
+}
+
+/// Returns each selected port at each cluster address.
+pub(super) fn of_service(service: &Service, selection: Selection<'_>) -> Vec<Target<'static>> {
+    let Some(spec) = &service.spec else { return Vec::new() };
+    let mut targets = Vec::new();
+    for port in spec.ports.iter().flatten() {
+        if selection.has_port(port.name.as_deref(), port.protocol.as_deref()) {
+            let port = u16::try_from(port.port).ok();
+            let target = |address| Target { endpoint: None, address, port };
+            targets.extend(cluster_addresses(spec).map(target));
+        }
+    }
+    targets
+}
+
+/// Returns each selected port at each selected, ready endpoint.
+pub(super) fn of_slice<'a>(slice: &'a EndpointSlice, selection: Selection<'_>) -> Vec<Target<'a>> {
+    let all_ports = slice.ports.as_deref().unwrap_or_default();
+    let mut ports: Vec<Option<u16>> = all_ports
+        .iter()
+        .filter(|port| selection.has_port(port.name.as_deref(), port.protocol.as_deref()))
+        .map(|port| u16::try_from(port.port?).ok())
+        .collect();
+    if all_ports.is_empty() && selection.has_port(None, Some("")) {
+        ports.push(None);
+    }
+    let mut targets = Vec::new();
+    for endpoint in slice.endpoints.iter().filter(|endpoint| endpoint.is_ready()) {
+        for address in endpoint.addresses() {
+            if matches!(selection, Selection::Hostname(label) if hostname(endpoint, address) != label)
+            {
+                continue;
+            }
+            let endpoint = Some(endpoint);
+            targets.extend(ports.iter().map(|&port| Target { endpoint, address, port }));
+        }
+    }
+    targets
+}
+
+/// The label of an endpoint: its hostname if it has one, else its address.
+pub(super) fn hostname(endpoint: &Endpoint, address: IpAddr) -> String {
+    if let Some(hostname) = &endpoint.details().hostname {
+        return hostname.clone();
+    }
+    let label = address.to_string().replace(['.', ':'], "-");
+    if label.ends_with('-') { label + "0" } else { label }
+}
