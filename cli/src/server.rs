@@ -20,6 +20,7 @@ mod damage;
 mod early_agent;
 mod foundation;
 mod manifests;
+mod role_label;
 mod services;
 pub(crate) mod shown_flags;
 mod store_only;
@@ -282,6 +283,14 @@ impl Running {
             &self.liveness,
             tasks,
         );
+        if config.with_agent {
+            role_label::start(
+                own_client(&self.api),
+                store.clone(),
+                &prepared.state.node_name,
+                tasks,
+            );
+        }
         tokens::delete_restored(&own_client(&self.api), keys, directory).await?;
         if prepared.state.origin == Origin::Founder {
             let fingerprint = keys.secrets().await.fingerprint()?;

@@ -20,7 +20,8 @@ const TOPOLOGY_MODE: &str = "service.kubernetes.io/topology-mode";
 const TOPOLOGY_AWARE_HINTS: &str = "service.kubernetes.io/topology-aware-hints";
 /// The share by which an endpoint may get more traffic than others.
 const OVERLOAD_MAX: f64 = 0.2;
-/// Nodes with one of these labels do not count.
+/// Nodes with one of these labels do not count, unless it has the value that servers give
+/// themselves. These run pods like any worker, and may be the only nodes.
 const EXCLUDED: [&str; 2] =
     ["node-role.kubernetes.io/control-plane", "node-role.kubernetes.io/master"];
 
@@ -101,7 +102,8 @@ fn near(distribution: &str, endpoint: &Endpoint) -> Option<EndpointHints> {
 /// Returns a node's zone and allocatable millicores; `None` if the node is not counted.
 pub(super) fn capacity(node: &Node) -> Option<(Option<&str>, i64)> {
     let labels = node.metadata.labels.as_ref();
-    let is_excluded = EXCLUDED.iter().any(|name| labels.is_some_and(|all| all.contains_key(*name)));
+    let is_excluded =
+        EXCLUDED.iter().filter_map(|name| labels?.get(*name)).any(|role| role != "true");
     if is_excluded || !nodes::takes_traffic(node) {
         return None;
     }
