@@ -50,7 +50,9 @@ type C = TypeConfig;
 
 /// How long opening a stream may take, including a new connection.
 const STREAM_SETUP_MAX: Duration = Duration::from_secs(2);
-/// The longest pause between two snapshots for a member that answers no heartbeat in time.
+/// The pause between two snapshots for a member that answers no heartbeat in time. It doubles,
+/// because such a member may only be slow.
+const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_secs(1);
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
 const SILENCE_CHECK_EVERY: Duration = Duration::from_millis(100);
 
@@ -61,6 +63,7 @@ pub(crate) struct Connection {
     class: ConnectionClass,
     round_trip: prometheus::Histogram,
     heartbeats: Mutex<Option<HeartbeatStream>>,
+    snapshot_pause: Duration,
 }
 
 /// The stream for the heartbeats of one leadership: each is sent when the last one is answered.
@@ -103,7 +106,14 @@ impl Peers {
         self.set_configured_address(to, &node.peer_address);
         let round_trip = &metrics::store().peer_round_trip_seconds;
         let round_trip = round_trip.with_label_values(&[&to.to_string()]);
-        Connection { peers: self.clone(), to, class, round_trip, heartbeats: Mutex::default() }
+        Connection {
+            peers: self.clone(),
+            to,
+            class,
+            round_trip,
+            heartbeats: Mutex::default(),
+            snapshot_pause: SNAPSHOT_PAUSE_MIN,
+        }
     }
 }
 
@@ -332,10 +342,12 @@ impl RaftNetworkV2<C> for Connection {
         let unreachable = |status: Status| {
             StreamingError::Unreachable(Unreachable::from_string(status.message()))
         };
+        let pause = self.snapshot_pause;
+        self.snapshot_pause = (pause * 2).min(SNAPSHOT_PAUSE_MAX);
         let sent = async {
             let answer = self.send_snapshot(vote, snapshot).await;
             // openraft takes a new snapshot for each attempt, and that flushes the whole state.
-            let deadline = Instant::now() + SNAPSHOT_PAUSE_MAX;
+            let deadline = Instant::now() + pause;
             while answer.is_err() && self.peers.is_silent(self.to) && Instant::now() < deadline {
                 sleep(SILENCE_CHECK_EVERY).await;
             }

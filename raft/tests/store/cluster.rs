@@ -372,7 +372,7 @@ async fn member_far_behind_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn snapshots_for_a_stopped_member_pause_until_it_is_back() {
+async fn snapshots_for_a_stopped_member_become_rare_and_it_catches_up_later() {
     let lab = Lab::new();
     let mut nodes = three(&lab).await;
     let follower = (leader_of(&nodes, None).await + 1) % 3;
@@ -391,9 +391,7 @@ async fn snapshots_for_a_stopped_member_pause_until_it_is_back() {
     })
     .await;
 
-    let before_return = changed_at();
     let returned = Node::reopen(stopped).await;
-    eventually("a snapshot is taken", async || changed_at() != before_return).await;
     returned.store.ready().await.unwrap();
     let at = returned.store.read_index().await.unwrap();
     let expected = leader.store.hash(Some(at)).await.unwrap();
