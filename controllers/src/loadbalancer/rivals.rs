@@ -13,8 +13,8 @@ use super::{ingress, is_managed, wants_balancer};
 use crate::cluster_cache::{Delta, Key};
 
 /// A person may clear a status once or twice. MetalLB without a free address does it each time.
-const REMOVALS_MIN: usize = 3;
-const REMOVALS_WITHIN: Duration = Duration::from_secs(30);
+const CHANGES_MIN: usize = 3;
+const CHANGES_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Rivals(Mutex<BTreeMap<Key, Writes>>);
@@ -23,8 +23,8 @@ pub(super) struct Rivals(Mutex<BTreeMap<Key, Writes>>);
 struct Writes {
     /// The addresses of this controller's last write.
     planned: Option<Vec<IpAddr>>,
-    has_foreign_address: bool,
-    foreign_removals: Vec<Instant>,
+    is_replaced: bool,
+    foreign_changes: Vec<Instant>,
 }
 
 impl Rivals {
@@ -63,10 +63,13 @@ impl Rivals {
                 planned.unwrap_or_default().contains(&address) || is_ours(address)
             })
         };
-        writes.has_foreign_address = ingress(new).iter().any(is_foreign);
-        if ingress(new).is_empty() && planned.is_none_or(|planned| !planned.is_empty()) {
-            writes.foreign_removals.retain(|time| now < *time + REMOVALS_WITHIN);
-            writes.foreign_removals.push(now);
+        let foreign = ingress(new).iter().filter(|point| is_foreign(point)).count();
+        // A writer that only adds an address still relies on ours, so one such write is undone.
+        writes.is_replaced = foreign > 0 && foreign == ingress(new).len();
+        let is_cleared = ingress(new).is_empty() && planned.is_none_or(|own| !own.is_empty());
+        if is_cleared || foreign > 0 {
+            writes.foreign_changes.retain(|time| now < *time + CHANGES_WITHIN);
+            writes.foreign_changes.push(now);
         }
     }
 
@@ -74,10 +77,10 @@ impl Rivals {
     pub(super) fn interference(&self, service: &Service) -> Option<&'static str> {
         let services = self.0.lock();
         let writes = services.get(&Key::from_object(service))?;
-        if writes.has_foreign_address {
+        if writes.is_replaced {
             return Some("it was given another address");
         }
-        let is_contested = writes.foreign_removals.len() >= REMOVALS_MIN;
-        is_contested.then_some("its address is removed again and again")
+        let is_contested = writes.foreign_changes.len() >= CHANGES_MIN;
+        is_contested.then_some("its address is changed again and again")
     }
 }

@@ -93,6 +93,18 @@ fn restored_address_of_the_pool_is_still_announced() {
 }
 
 #[test]
+fn one_added_address_does_not_end_ours() {
+    let controller = controller(&[]);
+    let mut fake = served();
+    let mut service = web(&fake);
+    service["status"]["loadBalancer"]["ingress"] =
+        json!([{"ip": "10.99.0.1"}, {"ip": "192.0.2.1"}]);
+    observed(&controller, &mut fake, |fake| fake.put(Kind::Service, service));
+    settle(&controller, &mut fake);
+    assert_eq!(status(&fake), "web 10.99.0.1");
+}
+
+#[test]
 fn own_removals_do_not_count() {
     let controller = controller(&[]);
     let mut fake = served();
