@@ -34,6 +34,9 @@ const TTL: u32 = 5;
 /// endpoints.
 const ADDITIONAL_HOSTS_MAX: usize = 50;
 
+/// No response has room for more records. Endpoints times ports can be billions.
+const TARGETS_MAX: usize = 4096;
+
 /// The version of the Kubernetes DNS specification.
 const SPECIFICATION: &str = "1.1.0";
 
@@ -173,7 +176,9 @@ impl Zone {
                 continue;
             }
             let slices = state.slices(key);
-            let mut all = slices.iter().flat_map(|slice| targets::of_slice(slice, Selection::All));
+            let mut all = slices
+                .iter()
+                .flat_map(|slice| targets::of_slice(slice, Selection::All, RecordType::PTR));
             let target = all.find(|target| target.address == address);
             let name = target.and_then(|target| self.target_name(key, &target));
             if is_headless(service) { &mut headless } else { &mut others }.extend(name);
@@ -200,7 +205,11 @@ impl Zone {
         let slices;
         let targets = if is_headless(service) || matches!(selection, Selection::Hostname(_)) {
             slices = state.slices(key);
-            slices.iter().flat_map(|slice| targets::of_slice(slice, selection)).collect()
+            slices
+                .iter()
+                .flat_map(|slice| targets::of_slice(slice, selection, kind))
+                .take(TARGETS_MAX)
+                .collect()
         } else {
             targets::of_service(service, selection)
         };

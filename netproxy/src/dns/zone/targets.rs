@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use hickory_proto::rr::RecordType;
 use k8s_openapi::api::core::v1::Service;
 use kontiki_feed::{Endpoint, EndpointSlice};
 
@@ -50,8 +51,12 @@ pub(super) fn of_service(service: &Service, selection: Selection<'_>) -> Vec<Tar
     targets
 }
 
-/// Returns each selected port at each selected, ready endpoint.
-pub(super) fn of_slice<'a>(slice: &'a EndpointSlice, selection: Selection<'_>) -> Vec<Target<'a>> {
+/// Returns each selected, ready endpoint; for SRV records, once with each selected port.
+pub(super) fn of_slice<'a>(
+    slice: &'a EndpointSlice,
+    selection: Selection<'a>,
+    kind: RecordType,
+) -> impl Iterator<Item = Target<'a>> {
     let all_ports = slice.ports.as_deref().unwrap_or_default();
     let mut ports: Vec<Option<u16>> = all_ports
         .iter()
@@ -61,18 +66,20 @@ pub(super) fn of_slice<'a>(slice: &'a EndpointSlice, selection: Selection<'_>) -
     if all_ports.is_empty() && selection.has_port(None, Some("")) {
         ports.push(None);
     }
-    let mut targets = Vec::new();
-    for endpoint in slice.endpoints.iter().filter(|endpoint| endpoint.is_ready()) {
-        for address in endpoint.addresses() {
-            if matches!(selection, Selection::Hostname(label) if hostname(endpoint, address) != label)
-            {
-                continue;
-            }
-            let endpoint = Some(endpoint);
-            targets.extend(ports.iter().map(|&port| Target { endpoint, address, port }));
-        }
+    if kind != RecordType::SRV {
+        ports.truncate(1);
     }
-    targets
+    let ready = slice.endpoints.iter().filter(|endpoint| endpoint.is_ready());
+    ready
+        .flat_map(|endpoint| endpoint.addresses().map(move |address| (endpoint, address)))
+        .filter(move |&(endpoint, address)| match selection {
+            Selection::Hostname(label) => hostname(endpoint, address) == label,
+            _ => true,
+        })
+        .flat_map(move |(endpoint, address)| {
+            let endpoint = Some(endpoint);
+            ports.clone().into_iter().map(move |port| Target { endpoint, address, port })
+        })
 }
 
 /// The label of an endpoint: its hostname if it has one, else its address.

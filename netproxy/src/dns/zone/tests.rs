@@ -138,3 +138,25 @@ fn removed_objects_are_removed_from_all_indexes() {
     assert_eq!(ask(&state, "web.shop.svc.cluster.local.", "A"), "no such name");
     assert_eq!(ask(&state, "7.0.43.10.in-addr.arpa.", "PTR"), "no such name");
 }
+
+#[test]
+fn many_ports_neither_hide_addresses_nor_multiply_without_a_limit() {
+    use kontiki_json::{Value, json};
+
+    let ports: Value = (1..=1000).map(|port| json!({"port": port})).collect();
+    let endpoints: Value =
+        (1..=200).map(|last| json!({"addresses": [format!("10.42.7.{last}")]})).collect();
+    let slice = EndpointSlice::from_value(json!({
+        "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+        "metadata": {
+            "namespace": "shop", "name": "wide", "labels": {"kubernetes.io/service-name": "empty"},
+        },
+        "ports": ports, "endpoints": endpoints,
+    }));
+    let observed = cluster();
+    observed.set_slice(None, Some(&Arc::new(slice.expect("an EndpointSlice"))));
+    for (kind, count) in [("A", 200), ("SRV", TARGETS_MAX)] {
+        let answer = ask(&observed.read(), "empty.shop.svc.cluster.local.", kind);
+        assert_eq!(answer.split(';').count(), count, "{kind}");
+    }
+}
