@@ -99,17 +99,23 @@ async fn delay_shutdowns(
         // logind refuses this during a shutdown.
         let lock = logind.inhibit().await?;
         backoff.reset();
-        set_shutting_down(context, false);
+        if context.state.set_shutting_down(false) {
+            announce(context, "cancellation");
+        }
         logind.until_shutting_down(true).await?;
-        set_shutting_down(context, true);
+        // Later pods are rejected, and must not be terminated as well.
+        let pods = context.workers.pods_before(|| {
+            context.state.set_shutting_down(true);
+        });
+        announce(context, "event");
         let mut cancelled = std::pin::pin!(logind.until_shutting_down(false));
         tokio::select! { biased;
-            () = terminate_all(context) => drop(lock),
+            () = terminate_all(context, &pods) => drop(lock),
             outcome = &mut cancelled => {
                 if outcome.is_err() {
                     // The D-Bus connection is lost but the inhibitor lock still holds, so finish
                     // terminating pods.
-                    terminate_all(context).await;
+                    terminate_all(context, &pods).await;
                 }
                 outcome?;
                 continue;
@@ -131,13 +137,9 @@ pub fn with_deletion_deferred(context: &Context, pod: &Arc<Pod>, state: &WorkerS
     pod
 }
 
-fn set_shutting_down(context: &Context, now: bool) {
-    if !context.state.set_shutting_down(now) {
-        return;
-    }
-
+/// Tells the pods' workers and the users that a shutdown has begun or was cancelled.
+fn announce(context: &Context, what: &str) {
     context.workers.wake_all();
-    let what = if now { "event" } else { "cancellation" };
     let message = format!("Shutdown manager detected shutdown {what}");
     tracing::info!("{message}");
     let mut node = Node::default();
@@ -146,11 +148,10 @@ fn set_shutting_down(context: &Context, now: bool) {
     context.node.recorder.record(Regarding::object(&node), EventType::Normal, "Shutdown", &message);
 }
 
-async fn terminate_all(context: &Context) {
+async fn terminate_all(context: &Context, pods: &[Arc<Pod>]) {
     let start_time = Timestamp::now();
     record(context, Times { start_time, end_time: None }).await;
-    let mut pods = context.workers.pods();
-    pods.retain(|pod| !has_ended(context, pod));
+    let pods = Vec::from_iter(pods.iter().filter(|pod| !has_ended(context, pod)).cloned());
     for (period, group) in context.options.shutdown.periods.groups(&pods) {
         let deadline = Instant::now() + period;
         for (pod, inbox) in

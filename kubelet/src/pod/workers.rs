@@ -49,6 +49,13 @@ impl Workers {
         self.by_uid.lock().values().cloned().collect()
     }
 
+    /// Runs `change`, and returns exactly the pods that were delivered before it.
+    pub fn pods_before(&self, change: impl FnOnce()) -> Vec<Arc<Pod>> {
+        let by_uid = self.by_uid.lock();
+        change();
+        by_uid.values().filter_map(|inbox| inbox.allocated()).collect()
+    }
+
     pub fn static_pods(&self) -> &StaticPodQueue {
         &self.static_pods
     }
@@ -75,7 +82,7 @@ impl Workers {
 
 impl PodWorkers for Workers {
     fn pods(&self) -> Vec<Arc<Pod>> {
-        self.by_uid.lock().values().filter_map(|inbox| inbox.allocated()).collect()
+        self.pods_before(|| ())
     }
 
     fn latest(&self, uid: &str) -> Option<Arc<Pod>> {
