@@ -19,6 +19,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use kontiki_base::CancellationToken;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{
@@ -41,11 +42,13 @@ pub(super) const PARTIAL: &str = ".partial";
 pub(crate) struct Directory {
     path: PathBuf,
     threads: Arc<Semaphore>,
+    /// Keeps a new folder from being removed as empty before it has got its first file.
+    folders: Arc<Mutex<()>>,
 }
 
 impl Directory {
     pub(super) fn new(path: PathBuf) -> Directory {
-        Directory { path, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
+        Directory { path, threads: Arc::new(Semaphore::new(THREADS_MAX)), folders: Arc::default() }
     }
 
     pub(super) async fn list(&self) -> Result<Vec<Stored>> {

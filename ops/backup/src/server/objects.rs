@@ -92,4 +92,20 @@ mod tests {
         }
         assert_eq!(std::fs::read_dir(root).unwrap().count(), 0);
     }
+
+    #[tokio::test]
+    async fn a_removal_takes_no_folder_from_a_new_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let objects = Destination::new(&Location::Directory(directory.path().into())).unwrap();
+        for _ in 0..50 {
+            let removals = async {
+                for _ in 0..4 {
+                    objects.remove("a/b/c/old").await?;
+                }
+                anyhow::Ok(())
+            };
+            tokio::try_join!(objects.put("a/b/c/new", "x".into()), removals).unwrap();
+            objects.remove("a/b/c/new").await.unwrap();
+        }
+    }
 }

@@ -37,11 +37,17 @@ impl Directory {
     }
 
     pub(crate) async fn put(&self, key: String, bytes: Bytes) -> Result<()> {
+        let folders = self.folders.clone();
         self.blocking(move |root| {
             // The temporary name is random, because a former leader may still be writing the same
             // key.
             let partial = root.join(format!("{key}.{:08x}{PARTIAL}", rand::random::<u32>()));
-            write(&partial, &root.join(key), &bytes)
+            let file = {
+                let _folders = folders.lock();
+                create_parents(&std::path::absolute(&partial)?)?;
+                File::options().write(true).create_new(true).mode(0o600).open(&partial)?
+            };
+            write(file, &partial, &root.join(key), &bytes)
                 .inspect_err(|_| drop(fs::remove_file(&partial)))
         })
         .await
@@ -49,9 +55,11 @@ impl Directory {
 
     /// Removes a file and any folders that become empty.
     pub(crate) async fn remove(&self, key: String) -> Result<()> {
+        let folders = self.folders.clone();
         self.blocking(move |root| {
             let path = root.join(key);
             if_exists(fs::remove_file(&path))?;
+            let _folders = folders.lock();
             let _ = path
                 .ancestors()
                 .skip(1)
@@ -84,9 +92,7 @@ fn list(root: &Path, prefix: &str) -> io::Result<Vec<(String, u64)>> {
     Ok(found)
 }
 
-fn write(partial: &Path, path: &Path, bytes: &[u8]) -> Result<()> {
-    create_parents(&std::path::absolute(path)?)?;
-    let mut file = File::options().write(true).create_new(true).mode(0o600).open(partial)?;
+fn write(mut file: File, partial: &Path, path: &Path, bytes: &[u8]) -> Result<()> {
     // Twice the size is required, so that the last pack leaves room for the catalog and for
     // pruning.
     check_disk(&file, 2 * bytes.len() as u64)?;

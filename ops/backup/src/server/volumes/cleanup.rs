@@ -12,7 +12,7 @@ use kontiki_base::tasks::OnDrop;
 use kontiki_repository::{Objects, Reading};
 use kontiki_transfer::state::{Catalog, SOURCE, Saved, Source};
 use kontiki_volumes::objects::stored;
-use tokio::time::Instant;
+use tokio::{sync::Mutex, time::Instant};
 
 use super::{check, ledger::Current, saves::Saves, worker::Worker};
 use crate::server::{
@@ -68,7 +68,9 @@ async fn clean_up(worker: &Worker, pruned: &mut BTreeMap<String, Instant>) -> Re
         }
     }
     let files: BTreeSet<String> = files.into_iter().map(|(key, _)| key).collect();
-    let needed = delete_unused(&worker.destination, &current, &files, &in_use, &restoring).await?;
+    let writing = worker.ledger.writing();
+    let needed =
+        delete_unused(&worker.destination, writing, &current, &files, &in_use, &restoring).await?;
 
     pruned.retain(|_, time| time.elapsed() < PRUNE_INTERVAL);
     // Pruning continues after an error, so that one damaged repository does not block the others.
@@ -93,6 +95,7 @@ async fn clean_up(worker: &Worker, pruned: &mut BTreeMap<String, Instant>) -> Re
 /// unreadable. While a backup has lost its catalog, all data stays.
 async fn delete_unused(
     destination: &Destination,
+    writing: &Mutex<()>,
     current: &Current,
     files: &BTreeSet<String>,
     in_use: &BTreeSet<String>,
@@ -145,6 +148,8 @@ async fn delete_unused(
         }
     }
     for name in expired {
+        // An upload that began with this backup may just be recording its result in the catalog.
+        let _writing = writing.lock().await;
         // The leftovers of interrupted writes of the catalog are deleted too.
         let key = catalog::key(name);
         for (found, _) in Objects::list(destination, &key).await? {
@@ -275,7 +280,9 @@ mod tests {
         let exists = |key: &String| directory.path().join(key).exists();
         let clean_up = async || {
             let listed = snapshots.iter().filter(|key| exists(key)).cloned().collect();
-            delete_unused(&destination, &current, &listed, &BTreeSet::new(), &[]).await.unwrap();
+            let writing = Mutex::default();
+            let in_use = BTreeSet::new();
+            delete_unused(&destination, &writing, &current, &listed, &in_use, &[]).await.unwrap();
             snapshots.each_ref().map(exists)
         };
         assert_eq!(clean_up().await, [true; 4]);
@@ -316,7 +323,9 @@ mod tests {
         let current = Current { name: newest, catalog: catalog_of(newest) };
         let in_use = BTreeSet::from([repository("busy")]);
         let restoring = [saved("idle", 7)];
-        let clean_up = || delete_unused(&destination, &current, &listed, &in_use, &restoring);
+        let writing = Mutex::default();
+        let clean_up =
+            || delete_unused(&destination, &writing, &current, &listed, &in_use, &restoring);
         assert!(clean_up().await.is_err(), "the newest catalog is not listed");
 
         for backup in [expired, retained, inherited, newest, descendant] {
@@ -328,6 +337,14 @@ mod tests {
         assert!(files.iter().all(|(key, _)| directory.path().join(key).exists()));
 
         catalog::write(&destination, retained, &catalog_of(retained)).await.unwrap();
+        let unfinished_write = format!("{}.1{PARTIAL}", catalog::key(expired));
+        destination.put(&unfinished_write, "x".into()).await.unwrap();
+        let ledger_writes = writing.lock().await;
+        let waiting = tokio::time::timeout(Duration::from_millis(300), clean_up()).await;
+        assert!(waiting.is_err() && directory.path().join(&unfinished_write).exists());
+
+        drop(ledger_writes);
+        files.push((unfinished_write, false));
         clean_up().await.unwrap();
         for (key, stays) in files {
             assert_eq!(directory.path().join(&key).exists(), stays, "{key}");

@@ -57,6 +57,11 @@ impl Ledger {
         self.current.subscribe()
     }
 
+    /// Returns the lock that is held while catalogs are written or deleted.
+    pub(super) fn writing(&self) -> &Mutex<()> {
+        &self.writing
+    }
+
     /// Makes `name` the current backup and reads or creates its catalog, unless a later backup is
     /// already current. Returns the current backup.
     pub(super) async fn open(&self, name: Name) -> Result<Arc<Current>> {
