@@ -12,7 +12,7 @@ mod browsers;
 mod encode_response;
 mod fairness;
 mod give_way;
-mod impersonate;
+pub(crate) mod impersonate;
 mod limits;
 mod observe;
 mod readiness;

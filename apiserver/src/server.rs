@@ -45,6 +45,7 @@ use crate::{
     node_usage::NodeUsages,
     options::Options,
     overload::{self, Overload},
+    pipeline::impersonate::LastModes,
     quota::Quotas,
     request_context::Source,
     response::{Body, BodyError},
@@ -145,6 +146,7 @@ impl ApiServer {
                 .priority_and_fairness
                 .then(|| FlowControl::new(options.max_mutating_inflight + options.max_inflight)),
             overload: Arc::new(Overload::new()),
+            last_impersonation_modes: LastModes::new(),
             mutating_inflight: inflight_limit(options.max_mutating_inflight),
             inflight: inflight_limit(options.max_inflight),
             shutdown: tasks.shutdown(),

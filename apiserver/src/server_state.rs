@@ -25,6 +25,7 @@ use crate::{
     node_usage::NodeUsages,
     options::Options,
     overload::Overload,
+    pipeline::impersonate::LastModes,
     quota::Quotas,
     rbac_compiler::Compiler,
     storage::Storage,
@@ -72,6 +73,7 @@ pub struct ServerState {
     /// API priority and fairness. Without it, `mutating_inflight` and `inflight` limit requests.
     pub flow_control: Option<FlowControl>,
     pub(crate) overload: Arc<Overload>,
+    pub(crate) last_impersonation_modes: LastModes,
     /// Limits concurrent mutating requests; `None` is unlimited.
     pub mutating_inflight: Option<Arc<Semaphore>>,
     /// Limits concurrent read-only requests.

@@ -5,13 +5,13 @@
 
 mod mode;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use http::HeaderMap;
 use kontiki_access::authz::{Attributes, Decision};
 use kontiki_api::{Status, user::UserInfo};
-use kontiki_base::query;
+use kontiki_base::{query, ttl_cache::TtlCache};
 
 use self::mode::{Mode, Permission};
 use super::{Flow, StageFuture};
@@ -24,6 +24,17 @@ const USER: &str = "impersonate-user";
 const UID: &str = "impersonate-uid";
 const GROUP: &str = "impersonate-group";
 const EXTRA: &str = "impersonate-extra-";
+const CALLERS_MAX: usize = 10_000;
+
+/// The mode that last succeeded for each caller, which is tried first as in Kubernetes. Otherwise a
+/// caller whom RBAC allows would wait for the webhook's opinion on the other modes in each request.
+pub(crate) struct LastModes(TtlCache<Mode>);
+
+impl LastModes {
+    pub(crate) fn new() -> LastModes {
+        LastModes(TtlCache::new(CALLERS_MAX))
+    }
+}
 
 pub(super) fn run<'a>(
     state: &'a Arc<ServerState>,
@@ -98,23 +109,30 @@ async fn allowed_mode(
     context: &RequestContext,
     target: &UserInfo,
 ) -> Result<Mode, Status> {
-    let mut first_refusal = None;
+    let mut modes: Vec<Mode> = Vec::new();
     // Extensions serve objects at non-resource URLs, such as the history of a Secret. A constraint
     // to URLs would reach those objects, which it does not in Kubernetes.
     if state.options.switches.constrained_impersonation
         && state.extension_for(&context.info.path).is_none()
     {
-        for &mode in Mode::constrained(&context.user, target) {
-            match authorize(state, context, target, mode).await {
-                Ok(()) => return Ok(mode),
-                Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
+        modes.extend(Mode::constrained(&context.user, target));
+    }
+    modes.push(Mode::Unconstrained);
+    let last_modes = &state.last_impersonation_modes.0;
+    let last_mode = last_modes.get_and_keep(&context.user.name);
+    modes.sort_by_key(|mode| Some(*mode) != last_mode);
+    let mut first_refusal = None;
+    for mode in modes {
+        match authorize(state, context, target, mode).await {
+            Ok(()) if Some(mode) == last_mode => return Ok(mode),
+            Ok(()) => {
+                last_modes.insert(&context.user.name, mode, Duration::MAX);
+                return Ok(mode);
             }
+            Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
         }
     }
-    match authorize(state, context, target, Mode::Unconstrained).await {
-        Ok(()) => Ok(Mode::Unconstrained),
-        Err(refusal) => Err(first_refusal.unwrap_or(refusal)),
-    }
+    Err(first_refusal.expect("at least one mode was tried"))
 }
 
 async fn authorize(

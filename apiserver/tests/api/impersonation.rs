@@ -117,7 +117,7 @@ async fn each_mode_has_its_own_verbs_and_is_audited() {
         rule("impersonate:associated-node", AUTHENTICATION, "*", &[]),
         rule("impersonate:arbitrary-node", AUTHENTICATION, "nodes", &["node2"]),
         rule("impersonate:serviceaccount", AUTHENTICATION, "*", &["sa2"]),
-        rule("impersonate", "", "users", &["system:anonymous"]),
+        rule("impersonate", "", "users", &["system:anonymous", "system:node:node2"]),
         on_all_urls("*"),
     ];
     grant(&cluster, AGENT, &rules).await;
@@ -134,6 +134,8 @@ async fn each_mode_has_its_own_verbs_and_is_audited() {
         ("user=system:serviceaccount:default:sa3", 403, None),
         ("user=system:anonymous", 200, None),
         ("user=system:anonymous group=system:authenticated", 403, None),
+        // The mode that has last succeeded is tried first.
+        ("user=system:node:node2", 200, None),
     ] {
         check(&agent, "/version", identity, expected).await;
         let log = std::fs::read_to_string(&path).unwrap();
