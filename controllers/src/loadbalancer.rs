@@ -126,7 +126,7 @@ impl Controller for LoadBalancerController {
             && wants_balancer(service)
             && let Some(interference) = self.rivals.interference(service)
         {
-            return step_back(service, interference);
+            return step_back(service, &self.rivals.own_addresses(service), interference);
         }
         if let Some(remaining) = head_start(cache, service, context) {
             let mut plan = Plan::nothing("another controller may give it an address");
@@ -163,6 +163,10 @@ fn is_left_to_other(service: &Service) -> bool {
 fn ingress(service: &Service) -> &[LoadBalancerIngress] {
     let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     status.and_then(|status| status.ingress.as_deref()).unwrap_or_default()
+}
+
+fn address_of(point: &LoadBalancerIngress) -> Option<std::net::IpAddr> {
+    point.ip.as_ref()?.parse().ok()
 }
 
 /// Takes a Service over, or gives it back.
@@ -221,11 +225,15 @@ fn head_start(cache: &ClusterCache, service: &Service, context: Context<'_>) -> 
     (age < HEAD_START && cache.services.iter().any(is_foreign)).then(|| HEAD_START - age)
 }
 
-/// Leaves a Service to another controller, with the addresses that it has.
-fn step_back(service: &Service, interference: &str) -> Plan {
+/// Leaves a Service to another controller. The `own` addresses are removed, because nodes will no
+/// longer announce them.
+fn step_back(service: &Service, own: &[std::net::IpAddr], interference: &str) -> Plan {
     let mut released = service.clone();
     if let Some(status) = &mut released.status {
         outcome::remove_condition(status);
+        if let Some(points) = status.load_balancer.as_mut().and_then(|all| all.ingress.as_mut()) {
+            points.retain(|point| address_of(point).is_none_or(|address| !own.contains(&address)));
+        }
     }
     let annotations = released.metadata.annotations.get_or_insert_default();
     annotations.remove(ADDRESSES_ANNOTATION);

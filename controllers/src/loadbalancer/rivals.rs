@@ -5,11 +5,11 @@
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
-use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
+use k8s_openapi::api::core::v1::Service;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{ingress, is_managed, wants_balancer};
+use super::{address_of, ingress, is_managed, wants_balancer};
 use crate::cluster_cache::{Delta, Key};
 
 /// A person may clear a status once or twice. MetalLB without a free address does it each time.
@@ -22,7 +22,9 @@ pub(super) struct Rivals(Mutex<BTreeMap<Key, Writes>>);
 #[derive(Default)]
 struct Writes {
     /// The addresses of this controller's last write.
-    planned: Option<Vec<IpAddr>>,
+    planned: Vec<IpAddr>,
+    /// Whether that write has yet to be observed.
+    is_awaited: bool,
     is_replaced: bool,
     foreign_changes: Vec<Instant>,
 }
@@ -34,11 +36,21 @@ impl Rivals {
 
     /// Records the addresses that this controller is about to write.
     pub(super) fn expect(&self, service: &Service, addresses: Vec<IpAddr>) {
-        self.0.lock().entry(Key::from_object(service)).or_default().planned = Some(addresses);
+        let mut services = self.0.lock();
+        let writes = services.entry(Key::from_object(service)).or_default();
+        writes.planned = addresses;
+        writes.is_awaited = true;
     }
 
-    /// Takes a change of a Service. An address for which `is_ours` holds is no rival's whoever
-    /// wrote it, for example a tool that restores objects.
+    /// Returns the addresses that this controller has last written.
+    pub(super) fn own_addresses(&self, service: &Service) -> Vec<IpAddr> {
+        let services = self.0.lock();
+        let writes = services.get(&Key::from_object(service));
+        writes.map(|writes| writes.planned.clone()).unwrap_or_default()
+    }
+
+    /// Takes a change of a Service. A single write of addresses for which `is_ours` holds is no
+    /// sign of a rival, because a tool that restores objects does that too.
     pub(super) fn observe(
         &self,
         delta: &Delta<'_, Service>,
@@ -56,18 +68,16 @@ impl Rivals {
             return;
         }
         let writes = services.entry(key).or_default();
-        let planned = writes.planned.as_deref();
-        let is_foreign = |point: &LoadBalancerIngress| {
-            let address = point.ip.as_ref().and_then(|text| text.parse().ok());
-            !address.is_some_and(|address| {
-                planned.unwrap_or_default().contains(&address) || is_ours(address)
-            })
+        let addresses: Vec<Option<IpAddr>> = ingress(new).iter().map(address_of).collect();
+        let is_planned = addresses.iter().copied().eq(writes.planned.iter().copied().map(Some));
+        let is_foreign = |address: &Option<IpAddr>| {
+            !address.is_some_and(|address| writes.planned.contains(&address) || is_ours(address))
         };
-        let foreign = ingress(new).iter().filter(|point| is_foreign(point)).count();
         // A writer that only adds an address still relies on ours, so one such write is undone.
-        writes.is_replaced = foreign > 0 && foreign == ingress(new).len();
-        let is_cleared = ingress(new).is_empty() && planned.is_none_or(|own| !own.is_empty());
-        if is_cleared || foreign > 0 {
+        writes.is_replaced = !addresses.is_empty() && addresses.iter().all(is_foreign);
+        if is_planned && writes.is_awaited {
+            writes.is_awaited = false;
+        } else {
             writes.foreign_changes.retain(|time| now < *time + CHANGES_WITHIN);
             writes.foreign_changes.push(now);
         }

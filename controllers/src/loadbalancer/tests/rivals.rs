@@ -93,15 +93,22 @@ fn restored_address_of_the_pool_is_still_announced() {
 }
 
 #[test]
-fn one_added_address_does_not_end_ours() {
-    let controller = controller(&[]);
-    let mut fake = served();
-    let mut service = web(&fake);
-    service["status"]["loadBalancer"]["ingress"] =
-        json!([{"ip": "10.99.0.1"}, {"ip": "192.0.2.1"}]);
-    observed(&controller, &mut fake, |fake| fake.put(Kind::Service, service));
-    settle(&controller, &mut fake);
-    assert_eq!(status(&fake), "web 10.99.0.1");
+fn a_writer_that_insists_gets_the_service_without_our_address() {
+    let added = json!([{"ip": "10.99.0.1"}, {"ip": "192.0.2.1"}]);
+    let of_a_node = json!([{"ip": "10.99.0.1", "ipMode": "Proxy"}]);
+    for (written, left) in [(added, "web 192.0.2.1"), (of_a_node, "web")] {
+        let controller = controller(&[]);
+        let mut fake = served();
+        for expected in ["web 10.99.0.1", "web 10.99.0.1", left] {
+            let mut service = web(&fake);
+            service["status"]["loadBalancer"]["ingress"] = written.clone();
+            observed(&controller, &mut fake, |fake| fake.put(Kind::Service, service));
+            observed(&controller, &mut fake, |fake| settle(&controller, fake));
+            assert_eq!(status(&fake), expected);
+        }
+        let annotations = json!({"kontiki.dev/other-load-balancer": "true"});
+        assert_eq!(web(&fake)["metadata"]["annotations"], annotations);
+    }
 }
 
 #[test]
