@@ -33,6 +33,8 @@ const TTL: u32 = 5;
 /// With more hosts, an answer gets no additional records, because each costs a search of all
 /// endpoints.
 const ADDITIONAL_HOSTS_MAX: usize = 50;
+/// Many endpoints can share a host's name.
+const ADDITIONAL_RECORDS_MAX: usize = 200;
 
 /// No response has room for more records. Endpoints times ports can be billions.
 const TARGETS_MAX: usize = 4096;
@@ -106,8 +108,11 @@ impl Zone {
         }
         let mut records = Vec::new();
         for host in hosts {
-            let addresses = self.forward(state, host, RecordType::A).into_iter().flatten();
+            let addresses = self.forward(state, host, RecordType::ANY).into_iter().flatten();
             records.extend(addresses.map(|data| record(host, data)));
+            if records.len() > ADDITIONAL_RECORDS_MAX {
+                return Vec::new();
+            }
         }
         records
     }
@@ -205,11 +210,13 @@ impl Zone {
         let slices;
         let targets = if is_headless(service) || matches!(selection, Selection::Hostname(_)) {
             slices = state.slices(key);
-            slices
-                .iter()
-                .flat_map(|slice| targets::of_slice(slice, selection, kind))
-                .take(TARGETS_MAX)
-                .collect()
+            let all = || slices.iter().flat_map(|slice| targets::of_slice(slice, selection, kind));
+            let is_wanted = |target: &Target<'_>| {
+                !kind.is_ip_addr() || target.address.is_ipv4() == (kind == RecordType::A)
+            };
+            let wanted: Vec<_> = all().filter(is_wanted).take(TARGETS_MAX).collect();
+            // An address of the other family shows that the name exists.
+            if wanted.is_empty() { all().take(1).collect() } else { wanted }
         } else {
             targets::of_service(service, selection)
         };

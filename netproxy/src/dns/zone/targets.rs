@@ -1,6 +1,6 @@
 //! The addresses and ports behind the names of a Service.
 
-use std::net::IpAddr;
+use std::{borrow::Cow, net::IpAddr};
 
 use hickory_proto::rr::RecordType;
 use k8s_openapi::api::core::v1::Service;
@@ -83,10 +83,10 @@ pub(super) fn of_slice<'a>(
 }
 
 /// The label of an endpoint: its hostname if it has one, else its address.
-pub(super) fn hostname(endpoint: &Endpoint, address: IpAddr) -> String {
+pub(super) fn hostname(endpoint: &Endpoint, address: IpAddr) -> Cow<'_, str> {
     if let Some(hostname) = &endpoint.details().hostname {
-        return hostname.clone();
+        return Cow::Borrowed(hostname);
     }
     let label = address.to_string().replace(['.', ':'], "-");
-    if label.ends_with('-') { label + "0" } else { label }
+    Cow::Owned(if label.ends_with('-') { label + "0" } else { label })
 }

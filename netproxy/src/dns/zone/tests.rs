@@ -160,3 +160,26 @@ fn many_ports_neither_hide_addresses_nor_multiply_without_a_limit() {
         assert_eq!(answer.split(';').count(), count, "{kind}");
     }
 }
+
+#[test]
+fn many_addresses_of_one_family_do_not_hide_the_other() {
+    use kontiki_json::{Value, json};
+
+    let observed = cluster();
+    let many = (0..5000).map(|number| format!("10.42.{}.{}", number / 250, number % 250 + 1));
+    for (family, addresses) in [("IPv4", many.collect()), ("IPv6", vec!["fd00::1".to_owned()])] {
+        let endpoints: Value =
+            addresses.iter().map(|address| json!({"addresses": [address.as_str()]})).collect();
+        let slice = EndpointSlice::from_value(json!({
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": family,
+            "metadata": {
+                "namespace": "shop", "name": family.to_lowercase(),
+                "labels": {"kubernetes.io/service-name": "empty"},
+            },
+            "endpoints": endpoints,
+        }));
+        observed.set_slice(None, Some(&Arc::new(slice.expect("an EndpointSlice"))));
+    }
+    let answer = ask(&observed.read(), "empty.shop.svc.cluster.local.", "AAAA");
+    assert!(answer.contains("fd00::1"), "{answer}");
+}
