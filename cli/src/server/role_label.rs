@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use kontiki_api::k8s_openapi::api::core::v1::Node;
+use kontiki_api::{cluster_version::Feature, k8s_openapi::api::core::v1::Node};
 use kontiki_base::{
     backoff::{Backoff, retry},
     tasks::Tasks,
@@ -13,8 +13,6 @@ use kontiki_raft::Store;
 use tokio::sync::Notify;
 
 const LABEL: &str = "node-role.kubernetes.io/control-plane";
-/// The label would outlast a return to release 0.3.0, whose leaders give such nodes no topology hints.
-const CLUSTER_VERSION_MIN: u32 = 6;
 
 /// Adds the label now, and whenever the Node is registered again. A label that is removed stays
 /// away until then, so that there is no fight with another controller.
@@ -33,7 +31,9 @@ pub(super) fn start(client: Client, store: Store, node_name: &str, tasks: &Tasks
     });
     let input = (client, store, ObjectKey::new("", node_name), unlabelled);
     tasks.spawn_permanent("role label", input, |(client, store, key, unlabelled), _| async move {
-        store.wait_cluster_version(CLUSTER_VERSION_MIN).await;
+        // The label would outlast a return to release 0.3.0, whose leaders give such nodes no
+        // topology hints.
+        store.wait_cluster_version(Feature::RoleLabel.since()).await;
         loop {
             unlabelled.notified().await;
             let backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(60));

@@ -52,6 +52,7 @@ features! {
     BackupRetention       6 "backups are kept in tiers, by pins and for deleted claims",
     EncryptedState        6 "backups of the state are encrypted as a whole",
     Respread              6 "replicas move back to a node that has returned",
+    RoleLabel             6 "servers label their Nodes `node-role.kubernetes.io/control-plane`",
 }
 
 /// The version that this release announces.
