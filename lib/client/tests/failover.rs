@@ -340,12 +340,13 @@ async fn nodes_that_have_gathered_on_one_server_spread_within_minutes() {
     let cluster = Cluster::new();
     let servers = [cluster.server("crowded").await.0, cluster.server("empty").await.0];
     let nodes = [(); 32].map(|()| cluster.steered(servers));
-    for (_, standings) in &nodes {
-        standings
-            .send_replace(servers.map(|server| (server.to_string(), Standing::Answering)).into());
-    }
     let mut moved = Vec::new();
-    for _ in 0..60 {
+    for round in 0..60 {
+        // Slow servers are all late again and again.
+        let standing = if round % 4 == 3 { Standing::Late } else { Standing::Answering };
+        for (_, standings) in &nodes {
+            standings.send_replace(servers.map(|server| (server.to_string(), standing)).into());
+        }
         let mut count = 0;
         for (client, _) in &nodes {
             let answer = client.get::<ConfigMap>("a", "x").await.unwrap();

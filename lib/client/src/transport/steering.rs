@@ -19,7 +19,7 @@ use super::{FailOver, Standing, Standings, addressed};
 const TRIAL_MAX: Duration = Duration::from_secs(3);
 const RETRY_FIRST: Duration = Duration::from_millis(500);
 const RETRY_MAX: Duration = Duration::from_secs(2);
-/// How long the home must answer before a node returns. The time is random, to spread the moves.
+/// How long the home must be alive before a node returns. The time is random, to spread the moves.
 const RETURN_AFTER: Range<Duration> = Duration::from_mins(1)..Duration::from_mins(4);
 /// How long requests under way may take to finish after a return. Watches are resumed then.
 const DRAIN: Duration = Duration::from_secs(20);
@@ -60,13 +60,17 @@ impl Steering {
         self.0.servers.standing(server) == Some(standing)
     }
 
+    /// A server that is as late as all others is alive. On slow machines that happens too often for
+    /// a node to wait until it has ended.
+    fn is_alive(&self, server: &str) -> bool {
+        matches!(self.0.servers.standing(server), Some(Standing::Answering | Standing::Late))
+    }
+
     /// Returns the addresses with connections that are to be closed. These include the address of
     /// `--join`, because heartbeats would not show that the server behind it hangs.
     fn to_leave(&self) -> Vec<String> {
         let mut servers = self.0.connections.servers();
-        servers.retain(|server| {
-            matches!(self.0.servers.standing(server), None | Some(Standing::Silent))
-        });
+        servers.retain(|server| !self.is_alive(server));
         servers
     }
 
@@ -108,7 +112,7 @@ impl Steering {
     async fn return_home(&self, mut changes: watch::Receiver<()>) {
         loop {
             let home = self.0.servers.home().unwrap_or_default();
-            let lapse = changes.wait_for(|()| !self.has(&home, Standing::Answering));
+            let lapse = changes.wait_for(|()| !self.is_alive(&home));
             let has_lapsed = timeout(rand::random_range(RETURN_AFTER), lapse).await.is_ok();
             if has_lapsed {
                 let _ = timeout(RETURN_AFTER.start, changes.changed()).await;
@@ -122,7 +126,7 @@ impl Steering {
             self.0.servers.prefer(&home);
             sleep(DRAIN).await;
             let is_current = self.0.servers.in_order().first() == Some(&home);
-            if is_current && self.has(&home, Standing::Answering) {
+            if is_current && self.is_alive(&home) {
                 tracing::debug!(server = home, "returning to this node's usual server");
                 others.iter().for_each(|server| self.0.connections.close(server));
             }
