@@ -5,6 +5,7 @@ mod requests;
 mod withdrawals;
 
 use std::{
+    collections::HashMap,
     net::IpAddr,
     sync::{
         Arc,
@@ -57,18 +58,18 @@ enum RequestError {
 pub struct Server {
     cluster: Box<dyn Cluster>,
     requests: Mutex<PendingRequests>,
-    added: watch::Sender<()>,
+    /// Wakes the channels of a node that has a new check.
+    wakers: Mutex<HashMap<String, watch::Sender<()>>>,
     report_channels: AtomicU64,
 }
 
 impl Server {
     pub fn new(cluster: impl Cluster) -> Arc<Server> {
         let requests = Mutex::default();
-        let added = watch::Sender::new(());
         Arc::new(Server {
             cluster: Box::new(cluster),
             requests,
-            added,
+            wakers: Mutex::default(),
             report_channels: AtomicU64::new(0),
         })
     }
@@ -129,7 +130,8 @@ impl Server {
 
     /// Sends a node the checks that it has to answer, including checks created before it connected.
     async fn pass_on(&self, node: &str, outbox: &mpsc::Sender<ToAgent<Encoded>>) {
-        let mut added = self.added.subscribe();
+        let _removal = OnDrop(|| self.remove_waker(node));
+        let mut added = self.wakers.lock().entry(node.to_owned()).or_default().subscribe();
         let mut next_id = 0;
         added.mark_changed();
         let mut pacer = Pacer::default();
@@ -137,7 +139,7 @@ impl Server {
         while added.changed().await.is_ok() {
             // Delaying checks is safe: at worst, a pod gets no confirmation and stops after its
             // timeout.
-            let interval = ClusterSize::batch_interval_for(self.added.receiver_count());
+            let interval = ClusterSize::batch_interval_for(self.wakers.lock().len());
             pacer.wait_longer_under_load(interval).await;
             added.mark_unchanged();
             let end = self.requests.lock().next_id();
@@ -150,6 +152,14 @@ impl Server {
         }
     }
 
+    /// Removes a node's waker, unless another channel of that node still uses it.
+    fn remove_waker(&self, node: &str) {
+        let mut wakers = self.wakers.lock();
+        if wakers.get(node).is_some_and(watch::Sender::is_closed) {
+            wakers.remove(node);
+        }
+    }
+
     fn handle(&self, index: &mut NodeIndex<'_>, message: ToServer, reply: &mpsc::Sender<u64>) {
         let node = index.node;
         match message {
@@ -157,8 +167,10 @@ impl Server {
             ToServer::Ask(ask) => match self.admit(node, &ask) {
                 Ok(()) => {
                     let nodes = self.cluster.live_nodes();
-                    if self.requests.lock().add(ask, nodes, reply.clone(), Instant::now()) {
-                        self.added.send_replace(());
+                    let asked = self.requests.lock().add(ask, nodes, reply.clone(), Instant::now());
+                    let wakers = self.wakers.lock();
+                    for waker in asked.iter().filter_map(|node| wakers.get(node)) {
+                        waker.send_replace(());
                     }
                 }
                 Err(refusal) => tracing::debug!(node, pod = ask.pod, "no confirmation: {refusal}"),

@@ -50,6 +50,8 @@ struct Cached {
 #[derive(Default)]
 struct Nodes {
     listed_at: Option<Instant>,
+    /// The version of the Nodes' cache before the list was made.
+    version: Option<u64>,
     live: Arc<[String]>,
     /// Whether each node was live at a revision, so that only changed Nodes are decoded.
     known: BTreeMap<String, (Revision, bool)>,
@@ -66,7 +68,8 @@ impl Cluster for Cached {
     fn live_nodes(&self) -> Arc<[String]> {
         let mut nodes = self.nodes.lock();
         let age_max = LIST_AGE_MAX.max(ClusterSize::batch_interval_for(nodes.live.len()) / 2);
-        if nodes.listed_at.is_none_or(|at| at.elapsed() > age_max) {
+        let version = Some(self.caches.builtin("", "nodes").cache.version());
+        if version != nodes.version && nodes.listed_at.is_none_or(|at| at.elapsed() > age_max) {
             let mut known = BTreeMap::new();
             for node in self.caches.in_namespace("", "nodes", "") {
                 let is_live = match nodes.known.get(node.name()) {
@@ -80,7 +83,7 @@ impl Cluster for Cached {
             // An unchanged list keeps its `Arc`, so that each node's cached index into it stays
             // valid.
             let live = if live == nodes.live { nodes.live.clone() } else { live };
-            *nodes = Nodes { listed_at: Some(Instant::now()), live, known };
+            *nodes = Nodes { listed_at: Some(Instant::now()), version, live, known };
         }
         nodes.live.clone()
     }

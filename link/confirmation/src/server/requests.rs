@@ -78,14 +78,14 @@ impl PendingRequests {
     }
 
     /// Adds a pending request. The id of `ask` is sent to `reply` once all `live` nodes have
-    /// confirmed. Returns whether any of them needs a check.
+    /// confirmed. Returns those of them that need a check.
     pub(super) fn add(
         &mut self,
         ask: Ask,
         live: Arc<[String]>,
         reply: mpsc::Sender<u64>,
         now: Instant,
-    ) -> bool {
+    ) -> Arc<[String]> {
         let expires = now + lifetime(ClusterSize::batch_interval_for(live.len()));
         let nodes = self.reports.unreported_among(live);
         let has_answered = vec![false; nodes.len()];
@@ -93,12 +93,13 @@ impl PendingRequests {
         let encoded = serde_json::value::to_raw_value(&ask.removal).expect("it is JSON").into();
         let same = self.open.values().next_back().filter(|last| Arc::ptr_eq(&last.nodes, &nodes));
         let list = same.map_or(self.next_id, |last| last.list);
+        let asked = nodes.clone();
         let request =
             PendingRequest { ask, encoded, reply, expires, nodes, list, has_answered, missing };
         self.open.insert(self.next_id, request);
         self.next_id += 1;
         self.finish_confirmed();
-        missing > 0
+        asked
     }
 
     pub(super) fn record_report(&mut self, node: &str, channel: u64, report: Report) {
