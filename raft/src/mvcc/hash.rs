@@ -18,12 +18,27 @@ use crate::{
 /// It is the sum of the hashes of versions. Of each key, all versions after the compact revision
 /// count, and the one that is visible at it. A deletion before it counts like a missing key.
 pub(crate) fn hash(view: &impl View, at: Option<Revision>) -> Result<(Revision, u64), Error> {
+    hash_with_progress(view, at, &mut |_| ControlFlow::Continue(()))
+}
+
+/// Like [`hash`], and tells `progress` the size of each version that is read. If that breaks, the
+/// result is [`Error::ShutDown`].
+pub(crate) fn hash_with_progress(
+    view: &impl View,
+    at: Option<Revision>,
+    progress: &mut dyn FnMut(usize) -> ControlFlow<()>,
+) -> Result<(Revision, u64), Error> {
     let header = Header::load(view)?;
     let at = range::resolve_revision(&header, at)?;
     let mut sum = 0u64;
     let mut done: Option<Vec<u8>> = None;
+    let mut is_abandoned = false;
     let everything = KeyRange::prefix("");
     merge::versions(view, &everything, &mut |key, stored| {
+        if progress(key.len() + stored.len()).is_break() {
+            is_abandoned = true;
+            return Ok(ControlFlow::Break(()));
+        }
         if done.as_deref() == Some(key) {
             return Ok(ControlFlow::Continue(()));
         }
@@ -41,6 +56,9 @@ pub(crate) fn hash(view: &impl View, at: Option<Revision>) -> Result<(Revision, 
         }
         Ok(ControlFlow::Continue(()))
     })?;
+    if is_abandoned {
+        return Err(Error::ShutDown);
+    }
     Ok((at, hash_record(&at.0.to_be_bytes(), &sum.to_be_bytes())))
 }
 

@@ -54,6 +54,8 @@ const STREAM_SETUP_MAX: Duration = Duration::from_secs(2);
 /// because such a member may only be slow.
 const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_secs(1);
 const SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The longest pause for a member that answers, but fails to take the snapshot.
+const REFUSED_SNAPSHOT_PAUSE_MAX: Duration = Duration::from_secs(4);
 const SILENCE_CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// The connection to a member for one class of traffic.
@@ -345,9 +347,13 @@ impl RaftNetworkV2<C> for Connection {
         let pause = self.snapshot_pause;
         self.snapshot_pause = (pause * 2).min(SNAPSHOT_PAUSE_MAX);
         let sent = async {
+            let was_silent = self.peers.is_silent(self.to);
             let answer = self.send_snapshot(vote, snapshot).await;
             // openraft takes a new snapshot for each attempt, and that flushes the whole state.
             let deadline = Instant::now() + pause;
+            if answer.is_err() && !was_silent {
+                sleep(pause.min(REFUSED_SNAPSHOT_PAUSE_MAX)).await;
+            }
             while answer.is_err() && self.peers.is_silent(self.to) && Instant::now() < deadline {
                 sleep(SILENCE_CHECK_EVERY).await;
             }

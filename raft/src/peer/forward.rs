@@ -88,6 +88,12 @@ struct PendingRequest<Q: ForwardRequest> {
     response: oneshot::Sender<Attempt<Q::Response>>,
 }
 
+impl<Q: ForwardRequest> PendingRequest<Q> {
+    fn is_awaited(&self) -> bool {
+        !self.response.is_closed()
+    }
+}
+
 /// The streams to all members that were called.
 pub(super) struct ForwardStreams<Q: ForwardRequest>(
     Mutex<HashMap<MemberId, mpsc::Sender<PendingRequest<Q>>>>,
@@ -209,25 +215,31 @@ fn fail_pending<A>(pending: &PendingResponses<A>, status: &Status) {
     }
 }
 
-/// Packs requests into frames: those that have queued up go together.
+/// Packs requests into frames: those that have queued up go together. A request whose caller has
+/// gone is dropped, because the leader could not tell.
 fn outgoing<Q: ForwardRequest>(
     queue: mpsc::Receiver<PendingRequest<Q>>,
     hop: MemberId,
     pending: PendingResponses<Q::Response>,
 ) -> impl Stream<Item = Frame> + Send {
     futures::stream::unfold((queue, pending), move |(mut queue, pending)| async move {
-        let first = queue.recv().await?;
+        let mut first = queue.recv().await?;
+        while !first.is_awaited() {
+            first = queue.recv().await?;
+        }
         pass_between(Step::PeerCall, hop).ok()?;
         let mut requests = Vec::new();
         {
             let mut pending = pending.lock();
-            let (mut bytes, mut next) = (0, Some(first));
+            let mut bytes = 0;
+            let mut next = Some(first);
             while let Some(PendingRequest { request, response }) = next {
                 bytes += request.bytes();
                 requests.push(request);
                 pending.push_back(response);
                 let full = requests.len() == FRAME_REQUESTS_MAX || bytes >= FRAME_BYTES_MAX;
-                next = if full { None } else { queue.try_recv().ok() };
+                let mut queued = std::iter::from_fn(|| queue.try_recv().ok());
+                next = if full { None } else { queued.find(PendingRequest::is_awaited) };
             }
         }
         Some((encode(&requests), (queue, pending)))
@@ -311,4 +323,26 @@ pub(super) async fn read_index(
         futures::stream::iter(responses)
     });
     responses.boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn requests_whose_callers_have_gone_are_not_sent() {
+        let (sender, queue) = mpsc::channel(8);
+        let mut callers = Vec::new();
+        for is_awaited in [false, true, false, true, false] {
+            let (response, caller) = oneshot::channel();
+            assert!(sender.try_send(PendingRequest { request: ReadIndex, response }).is_ok());
+            callers.extend(is_awaited.then_some(caller));
+        }
+        drop(sender);
+        let pending = PendingResponses::default();
+        let frames: Vec<Frame> = outgoing(queue, MemberId(1), pending.clone()).collect().await;
+        let count = |frame| decode::<Vec<ReadIndex>>(frame).unwrap().len();
+        assert_eq!(Vec::from_iter(frames.iter().map(count)), [callers.len()]);
+        assert_eq!(pending.lock().len(), 2);
+    }
 }

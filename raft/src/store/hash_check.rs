@@ -8,10 +8,12 @@
 //! Hashing reads everything, so the checksum of every block is verified on the way.
 
 mod copies;
+mod rests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
+    ops::ControlFlow,
     sync::Arc,
     time::Duration,
 };
@@ -20,6 +22,7 @@ use futures::future::join_all;
 use kontiki_base::CancellationToken;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::rests::Rests;
 use super::{Inner, Store};
 use crate::{
     error::Error,
@@ -181,11 +184,24 @@ impl Inner {
             })?
             .map_err(|_| Error::ShutDown)?;
         let state = self.state.clone();
+        let abandoned = self.tasks.shutdown().child_token();
+        let _abandons_when_dropped = abandoned.clone().drop_guard();
         let hash = move || {
             let db = state.db();
             let view = db.read_once();
             let compact_revision = Header::load(&view)?.compact_revision;
-            Ok((compact_revision, mvcc::hash::hash(&view, Some(at))?.1))
+            let mut rests = Rests::new(Instant::now());
+            let mut progress = |bytes| {
+                if let Some(rest) = rests.after(bytes, Instant::now) {
+                    if abandoned.is_cancelled() {
+                        return ControlFlow::Break(());
+                    }
+                    std::thread::sleep(rest);
+                }
+                ControlFlow::Continue(())
+            };
+            let (_, hash) = mvcc::hash::hash_with_progress(&view, Some(at), &mut progress)?;
+            Ok((compact_revision, hash))
         };
         // On a thread of its own, because a pooled one would keep the low priority.
         let hash_with_low_priority = move || {
