@@ -161,6 +161,7 @@ async fn measure(cluster: &Cluster, args: &ClusterArgs) -> Result<Report> {
     let first_revision = client.read_index().await?;
     tokio::select! { biased;
         outcome = Box::pin(replace_pods(cluster, args, &changes, &hollow, &mut report)) => outcome?,
+        _ = changes.show_progress() => {}
         _ = overload::stop_and_go(cluster), if args.stop_and_go => {}
     }
     let revisions = client.read_index().await? - first_revision;

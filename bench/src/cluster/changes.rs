@@ -10,9 +10,10 @@ use kontiki_client::{Client, Error, Informer, ListOptions, ObjectKey};
 use kontiki_lab::cluster::Cluster;
 use kontiki_testkit::eventually;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
+    say,
     workload::SERVED,
     writes::{create, delete},
 };
@@ -20,6 +21,7 @@ use crate::{latency::Latencies, objects, report::Report};
 
 /// The timeout after which pending pod starts and deletions are reported as unfinished.
 const END_MAX: Duration = Duration::from_secs(30);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The latencies of what has finished during some time.
 #[derive(Default)]
@@ -53,12 +55,21 @@ struct Pods {
     starting: HashMap<ObjectKey, Instant>,
     ending: HashMap<ObjectKey, Instant>,
     period: Period,
+    /// What has finished since the last line of progress.
+    recent: Period,
     deleted: usize,
     replaced: usize,
     repeated: usize,
     /// The deletions that did not happen, including the refused ones.
     failed: usize,
     refused: usize,
+}
+
+impl Pods {
+    fn record(&mut self, kind: fn(&mut Period) -> &mut Latencies, latency: Duration) {
+        kind(&mut self.period).record(latency);
+        kind(&mut self.recent).record(latency);
+    }
 }
 
 pub(super) struct Changes {
@@ -84,13 +95,13 @@ impl Changes {
                 (None | Some(false), Some(true)) => {
                     if let Some(created) = pods.starting.remove(&key) {
                         pods.replaced += 1;
-                        pods.period.starts.record(created.elapsed());
+                        pods.record(|period| &mut period.starts, created.elapsed());
                     }
                     pods.running.push(key);
                 }
                 (_, None) => {
                     if let Some(deleted) = pods.ending.remove(&key) {
-                        pods.period.ends.record(deleted.elapsed());
+                        pods.record(|period| &mut period.ends, deleted.elapsed());
                     }
                 }
                 _ => {}
@@ -115,7 +126,7 @@ impl Changes {
             match outcome {
                 Some(latency) => {
                     pods.deleted += 1;
-                    pods.period.writes.record(latency);
+                    pods.record(|period| &mut period.writes, latency);
                 }
                 None => pods.failed += 1,
             }
@@ -125,6 +136,29 @@ impl Changes {
     /// Returns what has finished since the last call.
     pub(super) fn take_period(&self) -> Period {
         std::mem::take(&mut self.pods.lock().period)
+    }
+
+    /// Prints the rates and latencies of each interval, until the future is dropped.
+    pub(super) async fn show_progress(&self) -> ! {
+        let started = Instant::now();
+        loop {
+            sleep(PROGRESS_INTERVAL).await;
+            let recent = std::mem::take(&mut self.pods.lock().recent);
+            let rate = |count: usize| count as f64 / PROGRESS_INTERVAL.as_secs_f64();
+            let percentiles = |latencies: &Latencies| {
+                let [median, tail] = [50, 99].map(|percent| latencies.percentile(percent));
+                format!("p50 {:.2} s, p99 {:.2} s", median.as_secs_f64(), tail.as_secs_f64())
+            };
+            say(&format!(
+                "{} s: {:.1}/s accepted, {:.1}/s completed, {} pods wait; write {}; start {}",
+                started.elapsed().as_secs(),
+                rate(recent.writes.len()),
+                rate(recent.completed()),
+                self.unfinished(),
+                percentiles(&recent.writes),
+                percentiles(&recent.starts),
+            ));
+        }
     }
 
     pub(super) fn count(&self) -> usize {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use kontiki_lab::{Signal, cluster::Cluster};
 use kontiki_testkit::eventually;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::{
     STEP_MAX,
@@ -58,24 +58,16 @@ pub(super) async fn exceed(
     say("overloading");
     changes.take_period();
     let afterwards = async {
-        let _ = timeout(duration, show_progress(changes)).await;
+        sleep(duration).await;
         let period = changes.take_period();
         let completed = period.completed() as f64 / duration.as_secs_f64();
         report.add("completed_of_sustained", 100.0 * completed / sustained, "%");
         report.add_count("backlog", changes.unfinished());
         period.report("_during", report);
+        say("recovering");
         offer(changes, sustained / 2.0, RECOVERY, MEASURED).await.report("_after", report);
     };
     tokio::join!(changes.make(3.0 * sustained, duration), afterwards);
-}
-
-async fn show_progress(changes: &Changes) {
-    loop {
-        let before = changes.count();
-        sleep(MEASURED).await;
-        let rate = (changes.count() - before) as f64 / MEASURED.as_secs_f64();
-        say(&format!("{rate:.1} a second are accepted; {} pods wait", changes.unfinished()));
-    }
 }
 
 /// Makes changes, and returns what has finished during `measured`, which follows `skipped`.
