@@ -16,6 +16,7 @@
 mod clients;
 mod components;
 mod controller_history;
+mod controller_threads;
 mod damage;
 mod early_agent;
 mod foundation;

@@ -15,7 +15,7 @@ use kontiki_raft::{Store, mutations::Mutation};
 use kontiki_routes::paths::CONTROLLERS_PATH;
 use tokio::sync::watch;
 
-use super::controller_history::ControllerHistory;
+use super::{controller_history::ControllerHistory, controller_threads};
 
 const SCHEDULER: TaskKind = TaskKind::vital("scheduler");
 const CONTROLLERS: TaskKind = TaskKind::vital("controllers");
@@ -77,6 +77,7 @@ pub(super) fn start(
         let service = service.fencing(kontiki_heartbeat_server::examiner(store.clone()));
         let history = ControllerHistory { store: store.clone(), history: service.history() };
         kontiki_routes::mount(api, CONTROLLERS_PATH, history);
+        let tasks = controller_threads::child_of(tasks);
         tasks.spawn_infallible(CONTROLLERS, service.run(tasks.clone()));
     }
 }

@@ -1,0 +1,43 @@
+//! The threads of the controllers, on which their requests to the API run too.
+//!
+//! A leader that is short of CPU always has a controller that wants to work. On the threads of
+//! requests, each step of a node's request would wait behind them. Here the kernel shares the CPU
+//! out, so the controllers fall behind instead, and merge the changes that pile up.
+
+use std::sync::{Arc, LazyLock};
+
+use futures::future::BoxFuture;
+use kontiki_base::tasks::{Executor, TaskKind, Tasks};
+use tokio::{
+    runtime::{Builder, Runtime},
+    task::JoinHandle,
+};
+
+const THREADS_MAX: usize = 4;
+
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads((cores / 2).clamp(1, THREADS_MAX));
+    builder.thread_name("controllers").enable_all();
+    builder.build().expect("a starting server can make a thread")
+});
+
+struct Threads;
+
+impl Executor for Threads {
+    fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        RUNTIME.spawn(task)
+    }
+}
+
+/// Returns a child of `tasks` that runs on the threads of the controllers, and is awaited with it.
+pub(super) fn child_of(tasks: &Tasks) -> Tasks {
+    let child = tasks.child_on(Arc::new(Threads));
+    let awaited = child.clone();
+    tasks.spawn_infallible(TaskKind::logged("end of the controllers"), async move {
+        awaited.shutdown().cancelled().await;
+        awaited.stop().await;
+    });
+    child
+}
