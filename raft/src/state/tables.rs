@@ -37,6 +37,9 @@ const METADATA_BLOCK_BYTES: usize = 4 << 10;
 const DELETIONS_WINDOW: usize = 32_768;
 const DELETIONS_MANY: usize = 16_384;
 const DELETIONS_RATIO: f64 = 0.5;
+/// The history needs this many times more deletions, and its ratio is ignored. They come slowly and
+/// are spread over all keys, so each flush with some of them would rewrite the whole history.
+const HISTORY_DELETIONS_FACTOR: usize = 8;
 /// The numbers of level-0 tables of changes at which writes are slowed down and stopped. All spaces
 /// are flushed together, so small tables of changes pile up while larger spaces are compacted. Each
 /// holds one range of revisions, so many of them do no harm.
@@ -85,10 +88,14 @@ pub(super) fn column(space: Space, cache: &Cache) -> Options {
     options.set_compression_type(DBCompressionType::Lz4);
     // Freshly flushed tables are soon compacted.
     options.set_min_level_to_compress(1);
+    let (factor, ratio) = match space {
+        Space::History => (HISTORY_DELETIONS_FACTOR, 0.0),
+        _ => (1, DELETIONS_RATIO),
+    };
     options.add_compact_on_deletion_collector_factory(
-        DELETIONS_WINDOW,
-        DELETIONS_MANY,
-        DELETIONS_RATIO,
+        factor * DELETIONS_WINDOW,
+        factor * DELETIONS_MANY,
+        ratio,
     );
     options.set_arena_block_size(memory::size(ARENA_BLOCK_BYTES, ARENA_BLOCK_BYTES / 8));
     options.set_max_bytes_for_level_multiplier(LEVEL_MULTIPLIER);
