@@ -223,9 +223,9 @@ fn daemon(
 ) -> Result<()> {
     /// How long to wait for blocking calls at exit. A call to a dead mount may never return.
     const BLOCKING_CALLS_MAX: std::time::Duration = std::time::Duration::from_secs(1);
-    /// A busy thread looks at sockets and timers only after this many tasks. The controllers' tasks
-    /// take milliseconds, so with Tokio's 61 a leader that is short of CPU would read each message
-    /// of its nodes late, and would not count that time as its delay.
+    /// A busy thread looks at sockets and timers only after this many tasks. With Tokio's 61, a
+    /// server that is short of CPU would read each message of its nodes late, and would not count
+    /// that time as its delay.
     const TASKS_BETWEEN_POLLS: u32 = 5;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .event_interval(TASKS_BETWEEN_POLLS)

@@ -8,19 +8,25 @@ use std::sync::{Arc, LazyLock};
 
 use futures::future::BoxFuture;
 use kontiki_base::tasks::{Executor, TaskKind, Tasks};
+use kontiki_host::systemd_watchdog;
 use tokio::{
     runtime::{Builder, Runtime},
     task::JoinHandle,
 };
 
 const THREADS_MAX: usize = 4;
+/// A busy thread looks at timers only after this many tasks. A plan can take milliseconds, so with
+/// Tokio's 61 the pods of a lost node would be replaced late.
+const TASKS_BETWEEN_TIMERS: u32 = 5;
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads((cores / 2).clamp(1, THREADS_MAX));
-    builder.thread_name("controllers").enable_all();
-    builder.build().expect("a starting server can make a thread")
+    builder.thread_name("controllers").event_interval(TASKS_BETWEEN_TIMERS).enable_all();
+    let runtime = builder.build().expect("a starting server can make a thread");
+    systemd_watchdog::observe(runtime.handle());
+    runtime
 });
 
 struct Threads;

@@ -2,14 +2,14 @@
 //!
 //! A restart cures a process that hangs, but makes overload or a lost quorum worse. So a thread of
 //! its own sends the notifications, and does not depend on the store, the API or containerd. It
-//! holds them back only while the async runtime has been stalled for minutes.
+//! holds them back only while an async runtime has been stalled for minutes.
 
 use std::{
     os::{
         linux::net::SocketAddrExt,
         unix::net::{SocketAddr, UnixDatagram},
     },
-    sync::OnceLock,
+    sync::Mutex,
     thread,
     time::Duration,
 };
@@ -24,7 +24,7 @@ const NOTIFICATIONS_PER_TIMEOUT: u32 = 4;
 /// How long an empty task may wait for the runtime. Overload delays tasks by seconds.
 const STALL_MAX: Duration = Duration::from_secs(5 * 60);
 
-static RUNTIME: OnceLock<Handle> = OnceLock::new();
+static RUNTIMES: Mutex<Vec<(Handle, RuntimeProbe)>> = Mutex::new(Vec::new());
 
 /// Starts the notifications if systemd expects them. They go on until the process ends or executes
 /// another binary, which inherits the variables and the process id.
@@ -39,9 +39,18 @@ pub fn start() -> Result<()> {
     Ok(())
 }
 
-/// Makes further notifications depend on this runtime. Only the first call has an effect.
+/// Makes further notifications depend on this runtime too.
 pub fn observe(runtime: &Handle) {
-    let _ = RUNTIME.set(runtime.clone());
+    RUNTIMES.lock().expect("no holder panics").push((runtime.clone(), RuntimeProbe::default()));
+}
+
+/// Must be called once in each interval.
+fn is_any_stalled(interval: Duration) -> bool {
+    let mut is_stalled = false;
+    for (runtime, probe) in RUNTIMES.lock().expect("no holder panics").iter_mut() {
+        is_stalled |= probe.is_stalled(runtime, interval);
+    }
+    is_stalled
 }
 
 #[derive(Debug)]
@@ -79,9 +88,8 @@ impl Settings {
 
 fn notify_periodically(socket: &UnixDatagram, settings: &Settings) {
     let Settings { address, interval } = settings;
-    let mut probe = RuntimeProbe::default();
     loop {
-        if RUNTIME.get().is_some_and(|runtime| probe.is_stalled(runtime, *interval)) {
+        if is_any_stalled(*interval) {
             tracing::error!("tasks have hung for {STALL_MAX:?}; not notifying systemd's watchdog");
         } else if let Err(error) = socket.send_to_addr(b"WATCHDOG=1", address) {
             tracing::warn!("cannot notify systemd's watchdog at {address:?}: {error}");
