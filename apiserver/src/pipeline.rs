@@ -12,7 +12,7 @@ mod browsers;
 mod encode_response;
 mod fairness;
 mod give_way;
-pub(crate) mod impersonate;
+mod impersonate;
 mod limits;
 mod observe;
 mod readiness;

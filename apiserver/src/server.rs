@@ -26,6 +26,7 @@ use kontiki_base::{
     open_files,
     tasks::{TaskKind, Tasks},
     tls::{self, Trust},
+    ttl_cache::TtlCache,
 };
 use tokio::{
     net::TcpListener,
@@ -45,7 +46,6 @@ use crate::{
     node_usage::NodeUsages,
     options::Options,
     overload::{self, Overload},
-    pipeline::impersonate::LastModes,
     quota::Quotas,
     request_context::Source,
     response::{Body, BodyError},
@@ -67,6 +67,8 @@ const BOOTSTRAP: TaskKind = TaskKind::vital("API bootstrap");
 const CONNECTIONS_MAX: usize = 100_000;
 /// The maximum number of connections to a component's metrics port.
 const SCRAPERS_MAX: usize = 64;
+/// The number of callers whose last mode of impersonation is remembered.
+const IMPERSONATORS_MAX: usize = 10_000;
 
 /// An error while the API server starts.
 #[derive(Debug, thiserror::Error)]
@@ -146,7 +148,7 @@ impl ApiServer {
                 .priority_and_fairness
                 .then(|| FlowControl::new(options.max_mutating_inflight + options.max_inflight)),
             overload: Arc::new(Overload::new()),
-            last_impersonation_modes: LastModes::new(),
+            impersonation_verbs: TtlCache::new(IMPERSONATORS_MAX),
             mutating_inflight: inflight_limit(options.max_mutating_inflight),
             inflight: inflight_limit(options.max_inflight),
             shutdown: tasks.shutdown(),

@@ -10,7 +10,7 @@ use kontiki_access::{
     flowcontrol::FlowControl,
 };
 use kontiki_api::{Catalogue, Status};
-use kontiki_base::CancellationToken;
+use kontiki_base::{CancellationToken, ttl_cache::TtlCache};
 use kontiki_raft::types::Revision;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Semaphore, watch};
@@ -25,7 +25,6 @@ use crate::{
     node_usage::NodeUsages,
     options::Options,
     overload::Overload,
-    pipeline::impersonate::LastModes,
     quota::Quotas,
     rbac_compiler::Compiler,
     storage::Storage,
@@ -73,7 +72,8 @@ pub struct ServerState {
     /// API priority and fairness. Without it, `mutating_inflight` and `inflight` limit requests.
     pub flow_control: Option<FlowControl>,
     pub(crate) overload: Arc<Overload>,
-    pub(crate) last_impersonation_modes: LastModes,
+    /// The verb with which each caller was last allowed to impersonate.
+    pub(crate) impersonation_verbs: TtlCache<&'static str>,
     /// Limits concurrent mutating requests; `None` is unlimited.
     pub mutating_inflight: Option<Arc<Semaphore>>,
     /// Limits concurrent read-only requests.

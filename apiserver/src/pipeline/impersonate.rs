@@ -11,7 +11,7 @@ use futures::FutureExt;
 use http::HeaderMap;
 use kontiki_access::authz::{Attributes, Decision};
 use kontiki_api::{Status, user::UserInfo};
-use kontiki_base::{query, ttl_cache::TtlCache};
+use kontiki_base::query;
 
 use self::mode::{Mode, Permission};
 use super::{Flow, StageFuture};
@@ -24,17 +24,6 @@ const USER: &str = "impersonate-user";
 const UID: &str = "impersonate-uid";
 const GROUP: &str = "impersonate-group";
 const EXTRA: &str = "impersonate-extra-";
-const CALLERS_MAX: usize = 10_000;
-
-/// The mode that last succeeded for each caller, which is tried first as in Kubernetes. Otherwise a
-/// caller whom RBAC allows would wait for the webhook's opinion on the other modes in each request.
-pub(crate) struct LastModes(TtlCache<Mode>);
-
-impl LastModes {
-    pub(crate) fn new() -> LastModes {
-        LastModes(TtlCache::new(CALLERS_MAX))
-    }
-}
 
 pub(super) fn run<'a>(
     state: &'a Arc<ServerState>,
@@ -118,15 +107,18 @@ async fn allowed_mode(
         modes.extend(Mode::constrained(&context.user, target));
     }
     modes.push(Mode::Unconstrained);
-    let last_modes = &state.last_impersonation_modes.0;
-    let last_mode = last_modes.get_and_keep(&context.user.name);
-    modes.sort_by_key(|mode| Some(*mode) != last_mode);
+    // As in Kubernetes, the mode that has last succeeded comes first. Otherwise a caller whom RBAC
+    // allows would wait for a webhook's opinion on the other modes in each request.
+    let last_verb = state.impersonation_verbs.get_and_keep(&context.user.name);
+    let is_last = |mode: Mode| Some(mode.identity_verb()) == last_verb;
+    modes.sort_by_key(|mode| !is_last(*mode));
     let mut first_refusal = None;
     for mode in modes {
         match authorize(state, context, target, mode).await {
-            Ok(()) if Some(mode) == last_mode => return Ok(mode),
+            Ok(()) if is_last(mode) => return Ok(mode),
             Ok(()) => {
-                last_modes.insert(&context.user.name, mode, Duration::MAX);
+                let verb = mode.identity_verb();
+                state.impersonation_verbs.insert(&context.user.name, verb, Duration::MAX);
                 return Ok(mode);
             }
             Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),

@@ -40,9 +40,10 @@ pub(super) fn run_in_child(
     // reset` could mistake it for a running service.
     let own_name = rustix::thread::name()?;
     rustix::thread::set_name(PROCESS_NAME)?;
-    // SAFETY: the child has only this thread. The runtimes of the process have ended, and the allocator
-    // and the C library guard their own locks. Should a remaining thread hold another lock that the child
-    // needs, the child waits until its alarm. It never returns to the caller.
+    // SAFETY: the child has only this thread. The main runtime has ended, the tasks of the others were
+    // told to stop, and the allocator and the C library guard their own locks. Should a remaining thread
+    // hold another lock that the child needs, the child waits until its alarm. It never returns to the
+    // caller.
     let forked = match unsafe { libc::fork() } {
         0 => be_child(limit, work),
         -1 => Err(io::Error::last_os_error()),
