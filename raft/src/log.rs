@@ -211,14 +211,15 @@ impl LogStore {
         self.shared.disk.write(writes).inspect_err(|error| self.shared.alarm.note(error))
     }
 
+    fn last_stored(&self) -> io::Result<Option<LogId>> {
+        let bytes = self.shared.disk.last()?;
+        bytes.map(|bytes| Ok(decode_entry(&bytes)?.log_id)).transpose()
+    }
+
     fn state(&self) -> io::Result<LogState<TypeConfig>> {
         let purged = self.read_meta(PURGED)?;
-        let last = match self.shared.disk.last()? {
-            Some(bytes) => Some(decode_entry(&bytes)?.log_id),
-            None => None,
-        };
-        // Entries at or below the purged index may remain after a crash: they count as purged.
-        let last = last.max(purged);
+        let is_kept = |id: &LogId| purged.is_none_or(|purged| id.index > purged.index);
+        let last = self.last_stored()?.filter(is_kept).or(purged);
         Ok(LogState { last_purged_log_id: purged, last_log_id: last })
     }
 
@@ -378,14 +379,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, last: LogId) -> io::Result<()> {
-        let before = self.read_meta(PURGED)?;
         let first_kept = last.index + 1;
-        // The purged index and the deletion are one write. The deletion begins where the last one
-        // ended, so that range tombstones do not pile up.
         let mut writes = vec![PURGED.write(&last)];
-        let from = before.map_or(0, |id| id.index + 1);
-        if from < first_kept {
-            writes.push(LogWrite::Remove(from..first_kept));
+        // Purged entries usually stay until their whole table is deleted. A range tombstone would
+        // share a table with the newest entries, and RocksDB would rewrite all that lie between.
+        // It is written only if no entry remains, because release 0.3.0 would take the last purged
+        // one for the end of the log.
+        if self.last_stored()?.is_some_and(|stored| stored.index < first_kept) {
+            writes.push(LogWrite::Remove(0..first_kept));
         }
         pass(Step::LogPurge)?;
         self.write(writes)?;
@@ -393,7 +394,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.shared.tail.lock().purge(first_kept);
         self.shared.log_size.lock().purge(first_kept);
         self.shared.durable.raise(last.index);
-        self.shared.flusher.queue(Item::Removed(from..first_kept))
+        self.shared.flusher.queue(Item::Purged(0..first_kept))
     }
 }
 

@@ -35,6 +35,6 @@ pub(crate) trait LogDisk: Send + Sync {
     /// Walks entries in order, beginning with index `from`.
     fn walk(&self, from: u64, visit: &mut VisitEntry<'_>) -> io::Result<()>;
 
-    /// Frees the space of removed entries, if possible without a compaction.
+    /// Deletes those of these entries that it can delete without rewriting others.
     fn reclaim(&self, removed: Range<u64>) -> io::Result<()>;
 }

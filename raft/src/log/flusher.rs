@@ -25,9 +25,9 @@ const QUEUE_MAX: usize = 4_096;
 pub(super) enum Item {
     /// An append that is written but not durable.
     Append(Ticket, IOFlushed<TypeConfig>),
-    /// Entries whose removal is not durable yet. Their files are deleted only once it is: otherwise
-    /// a crash could leave a log that refers to missing entries.
-    Removed(Range<u64>),
+    /// All entries up to a purge that is not durable yet. Their files are deleted only once it is:
+    /// otherwise a crash could leave a log that refers to missing entries.
+    Purged(Range<u64>),
 }
 
 /// The thread that makes appends durable.
@@ -58,18 +58,20 @@ fn commit(
             }
         }
     }
+    // Deleting tables takes an fsync of its own, for which no durable append should wait.
+    let mut purged = None;
     for item in items.drain(..) {
         match item {
             Item::Append(_, callback) => {
                 callback.io_completed(outcome.clone().map_err(io::Error::other));
             }
-            Item::Removed(entries) if outcome.is_ok() => {
-                if let Err(error) = disk.reclaim(entries) {
-                    tracing::error!("failed to free the space of purged log entries: {error}");
-                }
-            }
-            Item::Removed(_) => {}
+            Item::Purged(entries) => purged = Some(entries),
         }
+    }
+    if let Some(entries) = purged.filter(|_| outcome.is_ok())
+        && let Err(error) = disk.reclaim(entries)
+    {
+        tracing::error!("failed to free the space of purged log entries: {error}");
     }
 }
 

@@ -120,7 +120,9 @@ impl LogDisk for RocksLog {
     }
 
     fn reclaim(&self, removed: Range<u64>) -> io::Result<()> {
-        let (from, to) = (removed.start.to_be_bytes(), removed.end.to_be_bytes());
+        // RocksDB includes the end of this range.
+        let Some(last) = removed.clone().next_back() else { return Ok(()) };
+        let (from, to) = (removed.start.to_be_bytes(), last.to_be_bytes());
         self.db.delete_file_in_range_cf(&self.column(ENTRIES), from, to).map_err(io_error)
     }
 }
@@ -316,6 +318,27 @@ mod tests {
             drop(log);
             let log = RocksLog::open(left.directory.path()).unwrap();
             assert_eq!(count(&log), ALL + 10, "{what}");
+        }
+    }
+
+    #[test]
+    fn reclaiming_deletes_whole_tables_and_never_the_first_kept_entry() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = RocksLog::open(directory.path()).unwrap();
+        for table in [0..10, 10..20, 20..30] {
+            write(&log, table.clone());
+            let [first, last] = [table.start, table.end - 1].map(|index| Some(index.to_be_bytes()));
+            log.db.compact_range_cf(&log.column(ENTRIES), first, last);
+        }
+        for (first_kept, first_stored) in [(0, 0), (9, 0), (10, 10), (19, 10), (25, 20)] {
+            log.reclaim(0..first_kept).unwrap();
+            let mut stored = Vec::new();
+            let mut collect = |index, _: &[u8]| {
+                stored.push(index);
+                Ok(ControlFlow::Continue(()))
+            };
+            log.walk(0, &mut collect).unwrap();
+            assert_eq!(stored, Vec::from_iter(first_stored..30), "{first_kept}");
         }
     }
 

@@ -69,3 +69,26 @@ async fn committed_index_is_written_with_the_next_write_or_at_the_end() {
     let mut log = LogStore::open(directory.path()).unwrap();
     assert_eq!(log.read_committed().await.unwrap(), second);
 }
+
+#[tokio::test]
+async fn purged_entries_stay_on_disk_but_are_never_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = Arc::new(RocksLog::open(directory.path()).unwrap());
+    let id = |term, index| log_id::<TypeConfig>(term, 1, index);
+    let stored = |index| LogWrite::Entry(index, codec::seal(&Entry::new_blank(id(5, index))));
+    disk.write((0..10).map(stored).collect()).unwrap();
+    let mut log = LogStore::on(disk.clone()).unwrap();
+
+    log.purge(id(5, 6)).await.unwrap();
+    let kept = log.try_get_log_entries(..).await.unwrap();
+    assert_eq!(Vec::from_iter(kept.iter().map(Entry::index)), [7, 8, 9]);
+    log.truncate_after(Some(id(5, 6))).await.unwrap();
+    assert!(disk.last().unwrap().is_some());
+    assert_eq!(log.state().unwrap().last_log_id, Some(id(5, 6)));
+
+    // Release 0.3.0 takes the last stored entry for the end of the log if its term is higher.
+    log.purge(id(3, 20)).await.unwrap();
+    assert_eq!(disk.last().unwrap(), None);
+    assert_eq!(log.state().unwrap().last_log_id, Some(id(3, 20)));
+    log.close();
+}
