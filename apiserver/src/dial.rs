@@ -24,6 +24,7 @@ use rustls::pki_types::ServerName;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
+    sync::oneshot,
     time::timeout,
 };
 use tokio_rustls::TlsConnector;
@@ -138,7 +139,7 @@ impl Dialer {
             kubelets: TlsConnector::from(Arc::new(kubelets)),
             pods: TlsConnector::from(Arc::new(pods)),
             tunnels,
-            tasks: tasks.child(),
+            tasks: tasks.child_here(),
             generation: None,
         })
     }
@@ -182,12 +183,29 @@ impl Dialer {
         Ok(Box::new(connector.connect(name, stream).await.map_err(Error::Tls)?))
     }
 
-    /// Runs a connection until it ends or the server stops.
+    /// Runs a connection until it ends or the server stops. It runs on the threads of requests, also
+    /// if a controller has opened it: others use it later, and must not wait for busy controllers.
     pub fn drive(&self, connection: impl Future<Output = ()> + Send + 'static) {
         let stop = self.tasks.shutdown();
         self.tasks.spawn_infallible(CONNECTION, async move {
             stop.run_until_cancelled(connection).await;
         });
+    }
+
+    /// Runs `connecting` where [`Dialer::drive`] does, because a socket is polled by the threads that
+    /// have made it. Dropping the returned future ends the attempt.
+    pub(crate) async fn open_shared<T: Send + 'static>(
+        &self,
+        connecting: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (mut sender, receiver) = oneshot::channel();
+        self.drive(async move {
+            tokio::select! { biased;
+                () = sender.closed() => {}
+                connection = connecting => drop(sender.send(connection)),
+            }
+        });
+        receiver.await.map_err(|_| Error::ShutDown)
     }
 
     /// Sends a request over a new connection, and returns when the response headers arrive. The

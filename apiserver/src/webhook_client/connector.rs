@@ -59,7 +59,12 @@ impl Connector {
         })
     }
 
-    pub(super) async fn connect(mut self, uri: Uri) -> Result<pool::Stream, BoxError> {
+    pub(super) async fn connect(self, uri: Uri) -> Result<pool::Stream, BoxError> {
+        let dialer = self.network.dialer.clone();
+        dialer.open_shared(self.open_secured(uri)).await?
+    }
+
+    async fn open_secured(mut self, uri: Uri) -> Result<pool::Stream, BoxError> {
         let stream = self.open(&uri).await?;
         if let Some(users) = &self.users {
             let user = users.find(&self.endpoint.host, self.endpoint.port).await;

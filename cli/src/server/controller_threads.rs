@@ -6,13 +6,9 @@
 
 use std::sync::{Arc, LazyLock};
 
-use futures::future::BoxFuture;
-use kontiki_base::tasks::{Executor, TaskKind, Tasks};
+use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_host::systemd_watchdog;
-use tokio::{
-    runtime::{Builder, Runtime},
-    task::JoinHandle,
-};
+use tokio::runtime::{Builder, Runtime};
 
 const THREADS_MAX: usize = 4;
 /// A busy thread looks at timers only after this many tasks. A plan can take milliseconds, so with
@@ -29,17 +25,9 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     runtime
 });
 
-struct Threads;
-
-impl Executor for Threads {
-    fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
-        RUNTIME.spawn(task)
-    }
-}
-
 /// Returns a child of `tasks` that runs on the threads of the controllers, and is awaited with it.
 pub(super) fn child_of(tasks: &Tasks) -> Tasks {
-    let child = tasks.child_on(Arc::new(Threads));
+    let child = tasks.child_on(Arc::new(RUNTIME.handle().clone()));
     let awaited = child.clone();
     tasks.spawn_infallible(TaskKind::logged("end of the controllers"), async move {
         awaited.shutdown().cancelled().await;

@@ -78,6 +78,12 @@ pub trait Executor: Send + Sync {
     fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()>;
 }
 
+impl Executor for Handle {
+    fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        Handle::spawn(self, task)
+    }
+}
+
 /// A group of tasks that is cancelled and awaited together. Cheap to clone.
 #[derive(Clone)]
 pub struct Tasks {
@@ -173,6 +179,11 @@ impl Tasks {
     /// A [child](Tasks::child) whose tasks `executor` runs.
     pub fn child_on(&self, executor: Arc<dyn Executor>) -> Tasks {
         Tasks { executor: Some(executor), ..self.child() }
+    }
+
+    /// A [child](Tasks::child) whose tasks stay on the caller's runtime, whoever spawns them.
+    pub fn child_here(&self) -> Tasks {
+        self.child_on(Arc::new(Handle::current()))
     }
 
     /// The token that tells this group's tasks to stop.

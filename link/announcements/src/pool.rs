@@ -15,10 +15,7 @@ use kontiki_netproxy::announce::{
 };
 use kontiki_raft::{Store, mutations::Mutation};
 use kontiki_routes::{Handler, HandlerResult, Route, calling_node, decode, json};
-use kontiki_tunnel::{
-    Channel, ChannelError,
-    server::{Agents, beside_requests},
-};
+use kontiki_tunnel::{Channel, ChannelError, server::Agents};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -46,7 +43,7 @@ impl Announcements {
             store: store.clone(),
             nodes: Arc::default(),
             waiting_since: Arc::default(),
-            requests: beside_requests(tasks),
+            requests: tasks.child_here(),
         };
         let serving = this.clone();
         agents.serve(CHANNEL, move |channel| serving.clone().serve(channel));

@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::{
     connection::{Failure, Tunnel},
-    thread::{beside_requests, beside_tunnels},
+    thread::beside_tunnels,
 };
 use super::{Channel, Channels, PROTOCOL, channel::Handler};
 

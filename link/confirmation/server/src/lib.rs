@@ -15,7 +15,6 @@ use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::ClusterSize;
 use kontiki_confirmation::{CHANNEL, Cluster, REPORT_CHANNEL, Server};
 use kontiki_raft::Revision;
-use kontiki_tunnel::server::beside_requests;
 use parking_lot::Mutex;
 
 /// How long the list of live nodes is cached, so that many requests share one list.
@@ -26,7 +25,7 @@ pub fn serve(api: &ApiServer, tasks: &Tasks) {
     let server = Server::new(Cached { caches: api.caches(), nodes: Mutex::default() });
     let taking = server.clone();
     api.agents().serve(REPORT_CHANNEL, move |channel| taking.clone().take_reports(channel));
-    let tasks = beside_requests(tasks);
+    let tasks = tasks.child_here();
     api.agents().serve(CHANNEL, move |channel| {
         // A request may list all Nodes, which must not hold up the thread of the tunnels.
         let end = tasks.shutdown().child_token();

@@ -5,17 +5,12 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use futures::future::BoxFuture;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use kontiki_base::{
-    https::Stream,
-    tasks::{Executor, Tasks},
-};
+use kontiki_base::{https::Stream, tasks::Tasks};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite},
-    runtime::{Builder, Handle, Runtime},
-    task::JoinHandle,
+    runtime::{Builder, Runtime},
 };
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
@@ -24,30 +19,9 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     builder.build().expect("a starting server can make a thread")
 });
 
-struct Thread;
-
-impl Executor for Thread {
-    fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
-        RUNTIME.spawn(task)
-    }
-}
-
 /// Returns a child of `tasks` that runs on the thread of the tunnels. Its tasks must never block.
 pub fn beside_tunnels(tasks: &Tasks) -> Tasks {
-    tasks.child_on(Arc::new(Thread))
-}
-
-struct Requests(Handle);
-
-impl Executor for Requests {
-    fn spawn(&self, task: BoxFuture<'static, ()>) -> JoinHandle<()> {
-        self.0.spawn(task)
-    }
-}
-
-/// Returns a child of `tasks` that stays on the caller's runtime, also if a channel spawns into it.
-pub fn beside_requests(tasks: &Tasks) -> Tasks {
-    tasks.child_on(Arc::new(Requests(Handle::current())))
+    tasks.child_on(Arc::new(RUNTIME.handle().clone()))
 }
 
 /// Takes a connection over from the runtime of requests, which would otherwise still have to notice
