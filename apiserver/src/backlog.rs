@@ -5,6 +5,8 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::running_clock::RunningClock;
+
 /// This many of the oldest requests are ignored: a few slow ones are no backlog.
 pub(crate) const STRAGGLERS: usize = 7;
 /// The delay is the lowest of this period and the last one, so that a burst, an election or a pause
@@ -17,6 +19,7 @@ type Key = (Instant, u64);
 pub(crate) struct Backlog(Arc<Mutex<State>>);
 
 struct State {
+    clock: RunningClock,
     unanswered: BTreeSet<Key>,
     arrivals: u64,
     period_start: Instant,
@@ -26,7 +29,7 @@ struct State {
 
 impl State {
     fn sample(&mut self) -> Duration {
-        let now = Instant::now();
+        let now = self.clock.now();
         let oldest = self.unanswered.iter().nth(STRAGGLERS);
         let age = oldest.map_or(Duration::ZERO, |(arrival, _)| now - *arrival);
         if now - self.period_start >= PERIOD {
@@ -39,11 +42,12 @@ impl State {
 }
 
 impl Backlog {
-    pub(crate) fn new() -> Backlog {
+    pub(crate) fn new(clock: &RunningClock) -> Backlog {
         Backlog(Arc::new(Mutex::new(State {
+            clock: clock.clone(),
             unanswered: BTreeSet::new(),
             arrivals: 0,
-            period_start: Instant::now(),
+            period_start: clock.now(),
             lowest: Duration::ZERO,
             lowest_before: Duration::ZERO,
         })))
@@ -52,7 +56,7 @@ impl Backlog {
     pub(crate) fn enter(&self) -> Entry {
         let mut state = self.0.lock();
         state.arrivals += 1;
-        let key = (Instant::now(), state.arrivals);
+        let key = (state.clock.now(), state.arrivals);
         state.unanswered.insert(key);
         Entry { state: self.0.clone(), key }
     }
@@ -71,11 +75,15 @@ pub(crate) struct Entry {
 impl Entry {
     /// Leaves the time of `waiting` out, because it is not the server's.
     pub(crate) async fn excluding<T>(&mut self, waiting: impl Future<Output = T>) -> T {
-        self.state.lock().unanswered.remove(&self.key);
-        let started = Instant::now();
+        let started = {
+            let mut state = self.state.lock();
+            state.unanswered.remove(&self.key);
+            state.clock.now()
+        };
         let output = waiting.await;
-        self.key.0 += started.elapsed();
-        self.state.lock().unanswered.insert(self.key);
+        let mut state = self.state.lock();
+        self.key.0 += state.clock.now() - started;
+        state.unanswered.insert(self.key);
         output
     }
 }

@@ -45,6 +45,7 @@ pub mod request_annotations;
 pub mod request_context;
 pub mod response;
 pub mod reviews;
+mod running_clock;
 mod scale_object;
 pub mod server;
 pub mod server_state;

@@ -10,17 +10,21 @@ mod places;
 mod turns;
 pub(crate) mod work;
 
-use std::{sync::LazyLock, time::Duration};
+use std::{
+    sync::{Arc, LazyLock, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use kontiki_api::Status;
+use kontiki_base::tasks::Tasks;
+use kontiki_raft::{Store, UsualFsync};
 use parking_lot::Mutex;
 use prometheus::{IntCounterVec, register_int_counter_vec};
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::leader::share;
 use self::{leader::LeaderDelay, places::Places, turns::Turns, work::Work};
-use crate::{backlog::Backlog, shared_seat::SharedSeat};
+use crate::{backlog::Backlog, running_clock::RunningClock, shared_seat::SharedSeat};
 
 /// The delay from which Events give way.
 const BUSY: Duration = Duration::from_millis(400);
@@ -28,6 +32,10 @@ const BUSY: Duration = Duration::from_millis(400);
 const TARGET: Duration = Duration::from_millis(800);
 /// The delay of nodes' requests from which they are given no further pods.
 const SWAMPED: Duration = Duration::from_secs(2);
+/// A write waits for the fsync that is under way, and then for its own.
+const FSYNCS_PER_WRITE: u32 = 2;
+/// Slower fsyncs count as delay, because they may be slow for the very reason that much is written.
+const USUAL_FSYNC_MAX: Duration = Duration::from_millis(300);
 /// A binding goes on after this time.
 const BINDING_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Events outlast an overload that is shorter than this.
@@ -45,6 +53,8 @@ static HELD: LazyLock<IntCounterVec> = LazyLock::new(|| {
 });
 
 pub(crate) struct Overload {
+    clock: RunningClock,
+    usual_fsync: OnceLock<UsualFsync>,
     nodes: Backlog,
     components: Backlog,
     leader: LeaderDelay,
@@ -55,14 +65,26 @@ pub(crate) struct Overload {
 
 impl Overload {
     pub(crate) fn new() -> Overload {
+        let clock = RunningClock::default();
         Overload {
-            nodes: Backlog::new(),
-            components: Backlog::new(),
+            usual_fsync: OnceLock::new(),
+            nodes: Backlog::new(&clock),
+            components: Backlog::new(&clock),
             leader: LeaderDelay::default(),
-            turns: Turns::new(),
+            turns: Turns::new(&clock),
             waiting_events: Places::new(),
             event_refused: Mutex::default(),
+            clock,
         }
+    }
+
+    /// Begins to take the machine's stops, the disk and the leader into account.
+    pub(crate) fn start(self: &Arc<Self>, store: &Store, tasks: &Tasks) {
+        if let Err(error) = self.clock.start() {
+            tracing::warn!("stops of this process will count as overload: {error}");
+        }
+        self.usual_fsync.get_or_init(|| store.usual_fsync());
+        leader::share(self, store, tasks);
     }
 
     /// Returns whether a request goes on at once. The cluster's own work then counts as backlog while
@@ -130,8 +152,11 @@ impl Overload {
         false
     }
 
+    /// Leaves out the time that a write takes on an idle server, because no pace would shorten it.
     fn own_delay(&self) -> Duration {
-        self.nodes.delay().max(self.components.delay())
+        let fsync = self.usual_fsync.get().map_or(Duration::ZERO, UsualFsync::get);
+        let unavoidable = FSYNCS_PER_WRITE * fsync.min(USUAL_FSYNC_MAX);
+        self.nodes.delay().max(self.components.delay()).saturating_sub(unavoidable)
     }
 
     /// Other followers do not count, so that one sick server cannot slow down the cluster.

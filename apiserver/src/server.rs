@@ -45,7 +45,7 @@ use crate::{
     metrics::parts::Part,
     node_usage::NodeUsages,
     options::Options,
-    overload::{self, Overload},
+    overload::Overload,
     quota::Quotas,
     request_context::Source,
     response::{Body, BodyError},
@@ -169,9 +169,10 @@ impl ApiServer {
         Ok(ApiServer { state, client_roots, gateway: Arc::default() })
     }
 
-    /// Makes this server slow its clients down also when only the leader is overloaded.
+    /// Makes this server slow its clients down also when only the leader is overloaded, and not for
+    /// a disk or a machine that is merely slow.
     pub fn share_overload(&self, store: &kontiki_raft::Store, tasks: &Tasks) {
-        overload::share(&self.state.overload, store, tasks);
+        self.state.overload.start(store, tasks);
     }
 
     /// The keys of service account tokens.

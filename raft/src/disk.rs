@@ -14,6 +14,7 @@ pub(crate) mod space;
 mod table;
 pub(crate) mod wal;
 
+pub use self::latency::UsualFsync;
 pub(crate) use self::{
     damage::{CorruptionSignal, io_error},
     latency::FsyncLatencies,

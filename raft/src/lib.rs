@@ -51,6 +51,7 @@ mod watch;
 mod watch_hub;
 
 pub use disk::{
+    UsualFsync,
     directory::is_mount_point,
     in_place::{DAMAGE_MARK, is_being_replaced, is_replacement_entry},
     own_files::{is_store_entry, is_store_file},

@@ -33,7 +33,7 @@ impl LeaderDelay {
     }
 }
 
-pub(crate) fn share(overload: &Arc<Overload>, store: &Store, tasks: &Tasks) {
+pub(super) fn share(overload: &Arc<Overload>, store: &Store, tasks: &Tasks) {
     let asked = overload.clone();
     store.answer(TOPIC, move |_, _| ready(asked.own_delay().as_millis().to_string().into()));
     let input = (overload.clone(), store.clone());

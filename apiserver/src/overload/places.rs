@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     sync::{
         Arc, Weak,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
 
@@ -21,16 +21,15 @@ pub(super) struct Places<T> {
     by_user: Mutex<HashMap<String, Weak<User<T>>>>,
 }
 
+/// It is forgotten when the last of its requests has left.
 #[derive(Default)]
 struct User<T> {
     shared: T,
-    /// How often a request has come while [`MODEST`] or more were waiting.
-    excesses: AtomicU64,
+    has_flooded: AtomicBool,
 }
 
 pub(super) struct Place<'a, T> {
     user: Arc<User<T>>,
-    earlier_excesses: u64,
     _permit: SemaphorePermit<'a>,
 }
 
@@ -39,10 +38,10 @@ impl<T> Place<'_, T> {
         &self.user.shared
     }
 
-    /// A request stays part of a flood when others have left. Otherwise the last ones would keep a
-    /// slow cluster overloaded long after its end.
+    /// A flood lasts until none of the user's requests waits. Otherwise its last [`MODEST`] ones
+    /// would keep a slow cluster overloaded long after its end.
     pub(super) fn is_part_of_flood(&self) -> bool {
-        self.user.excesses.load(Relaxed) > self.earlier_excesses
+        self.user.has_flooded.load(Relaxed)
     }
 }
 
@@ -56,8 +55,8 @@ impl<T: Default> Places<T> {
         let permit = self.free.try_acquire().ok()?;
         let user = self.user(user);
         let waiting = Arc::strong_count(&user);
-        let earlier_excesses = user.excesses.fetch_add((waiting > MODEST).into(), Relaxed);
-        let place = Place { user, earlier_excesses, _permit: permit };
+        user.has_flooded.fetch_or(waiting > MODEST, Relaxed);
+        let place = Place { user, _permit: permit };
         (waiting <= self.free.available_permits().max(MODEST)).then_some(place)
     }
 

@@ -56,7 +56,7 @@ fn only_what_begins_a_pod_or_is_dispensable_gives_way() {
 
 #[tokio::test(start_paused = true)]
 async fn stragglers_slow_clients_and_a_pause_are_no_delay() {
-    let backlog = Backlog::new();
+    let backlog = Backlog::new(&RunningClock::default());
     let _stragglers = congest(&backlog, STRAGGLERS).await;
     assert_eq!(backlog.delay(), Duration::ZERO);
     let mut slow = backlog.enter();
@@ -67,6 +67,36 @@ async fn stragglers_slow_clients_and_a_pause_are_no_delay() {
     assert_eq!(backlog.delay(), Duration::from_secs(3));
     drop(slow);
     assert_eq!(backlog.delay(), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_server_that_is_often_stopped_paces_only_when_it_falls_behind() {
+    // The server runs for 0.1 s at a time, and answers its requests after this many stops.
+    for (stops, is_paced) in [(1, false), (4, true)] {
+        let overload = Overload::new();
+        overload.clock.tick();
+        let mut unanswered = std::collections::VecDeque::new();
+        for _ in 0..10 {
+            unanswered.push_front(Vec::from_iter((0..20).map(|_| overload.nodes.enter())));
+            sleep(Duration::from_millis(1_400)).await;
+            overload.clock.tick();
+            unanswered.truncate(stops);
+            sleep(Duration::from_millis(100)).await;
+            overload.clock.tick();
+        }
+        assert_eq!(!overload.enter(Work::PodChange, &SharedSeat::default()), is_paced, "{stops}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_usual_time_of_the_disk_is_no_delay_up_to_a_limit() {
+    let overload = Overload::new();
+    let _entries = congest(&overload.components, 20).await;
+    let on_quick_disk = overload.delay();
+    for (fsync, left_out) in [(200, 400), (5_000, 600)] {
+        overload.usual_fsync.get_or_init(UsualFsync::default).set(Duration::from_millis(fsync));
+        assert_eq!((on_quick_disk - overload.delay()).as_millis(), left_out);
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,6 +115,20 @@ async fn only_the_user_who_floods_is_refused() {
     assert!(flood.iter().all(|wait| matches!(wait, Ok(0..=5) | Err(0..=5))));
     assert!(modest.iter().all(Result::is_ok), "{modest:?}");
     assert!(matches!(lone[..], [Ok(0..=2)]), "{lone:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_leaves_no_long_queue_behind() {
+    let overload = &Overload::new();
+    let _entries = congest(&overload.components, 20).await;
+    // Five requests a second keep the queue just around the length of a modest user's.
+    let change = async |number| {
+        sleep(Duration::from_millis(200) * number).await;
+        wait_of(overload, Work::PodChange, "flood").await
+    };
+    let waits = join_all((0..300).map(change)).await;
+    assert!(waits[200..].iter().all(|wait| matches!(wait, Ok(0..=5) | Err(5))), "{waits:?}");
+    assert!(matches!(wait_of(overload, Work::PodChange, "flood").await, Ok(0)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,11 +1,15 @@
 //! Shares the accepted changes of pods equally among users.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::{BUSY, RECHECK, pace::Pace, places::Places};
+use crate::running_clock::RunningClock;
 
 /// A busy server refuses the requests of a flood after this time, so that little is left when it ends.
 const FLOOD_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -17,17 +21,27 @@ const SLEEP_MIN: Duration = Duration::from_millis(1);
 /// Serves its waiters in the order of their arrival.
 type Queue = tokio::sync::Mutex<()>;
 
+/// The waiting requests of one user.
+#[derive(Default)]
+struct Line {
+    queue: Queue,
+    /// A burst outlasts a short stall, but a dip of the delay does not save a lasting flood.
+    has_refused: AtomicBool,
+}
+
 pub(super) struct Turns {
+    clock: RunningClock,
     pace: Mutex<Pace>,
-    places: Places<Queue>,
+    places: Places<Line>,
     /// The first request of each user waits here.
     firsts: Queue,
 }
 
 impl Turns {
-    pub(super) fn new() -> Turns {
+    pub(super) fn new(clock: &RunningClock) -> Turns {
         Turns {
-            pace: Mutex::new(Pace::new(Instant::now())),
+            clock: clock.clone(),
+            pace: Mutex::new(Pace::new(clock.now())),
             places: Places::new(),
             firsts: Queue::default(),
         }
@@ -36,12 +50,12 @@ impl Turns {
     /// Accepts a change if the cluster is not overloaded.
     pub(super) fn passes_freely(&self, delay: Duration) -> bool {
         let mut pace = self.pace.lock();
-        let now = Instant::now();
+        let now = self.clock.now();
         !pace.applies(delay, now) && pace.take_turn(delay, now).is_ok()
     }
 
     pub(super) fn are_needed(&self, delay: Duration) -> bool {
-        self.pace.lock().applies(delay, Instant::now())
+        self.pace.lock().applies(delay, self.clock.now())
     }
 
     /// Receives a request's body and waits for a turn. Returns `false` if the request is refused.
@@ -53,8 +67,9 @@ impl Turns {
     ) -> Result<bool, E> {
         let Some(place) = self.places.take(user) else { return Ok(false) };
         body.await?;
+        let line = place.of_user();
         let turn = async {
-            let _first_of_user = place.of_user().lock().await;
+            let _first_of_user = line.queue.lock().await;
             let _first_of_all = self.firsts.lock().await;
             while let Err(wait) = self.take_turn(delay()) {
                 sleep(wait.max(SLEEP_MIN)).await;
@@ -62,9 +77,11 @@ impl Turns {
         };
         let floods = async {
             sleep(FLOOD_WAIT_MAX).await;
-            while !place.is_part_of_flood() || delay() < BUSY {
+            while !(place.is_part_of_flood() && (line.has_refused.load(Relaxed) || delay() >= BUSY))
+            {
                 sleep(RECHECK).await;
             }
+            line.has_refused.store(true, Relaxed);
         };
         tokio::select! { biased;
             () = turn => Ok(true),
@@ -73,6 +90,6 @@ impl Turns {
     }
 
     fn take_turn(&self, delay: Duration) -> Result<(), Duration> {
-        self.pace.lock().take_turn(delay, Instant::now())
+        self.pace.lock().take_turn(delay, self.clock.now())
     }
 }

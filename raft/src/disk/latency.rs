@@ -4,7 +4,7 @@
 //! and late ones are not rare. Any disk does so while another process writes much. It is *slow* only
 //! if the late fsyncs are the majority or take seconds together.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -22,6 +22,20 @@ const BUCKETS: usize = 20;
 const FIRST_BUCKET_MICROS: u64 = 125;
 /// No limit is this low. Fsyncs do not overlap, so a slot has at most a thousand longer ones.
 const QUICK: Duration = Duration::from_millis(1);
+
+/// The median of a member's recent fsyncs, or zero if it is below a millisecond. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct UsualFsync(Arc<Mutex<Duration>>);
+
+impl UsualFsync {
+    pub fn get(&self) -> Duration {
+        *self.0.lock()
+    }
+
+    pub fn set(&self, median: Duration) {
+        *self.0.lock() = median;
+    }
+}
 
 /// The fsyncs of one log, shared by the flusher and the health check.
 #[derive(Default)]
@@ -71,6 +85,16 @@ impl FsyncLatencies {
         let mut window = self.0.lock();
         window.forget(now);
         window.summary(limit, now)
+    }
+
+    /// Returns the median of the window, or `None` if it is empty. Quick fsyncs count as zero.
+    pub(crate) fn median(&self) -> Option<Duration> {
+        let window = self.0.lock();
+        let count: u32 = window.slots.iter().flat_map(|slot| slot.counts).sum();
+        let mut slow = Vec::from_iter(window.slots.iter().flat_map(|slot| slot.not_quick.clone()));
+        drop(window);
+        slow.sort_unstable();
+        (count > 0).then(|| slow.into_iter().nth_back(count as usize / 2).unwrap_or_default())
     }
 }
 
@@ -232,6 +256,17 @@ mod tests {
             let summary = disk.summary();
             assert_eq!((summary.is_slow, summary.tail.as_millis()), (is_slow, 1_800));
             assert_eq!(summary.p99, Duration::from_millis(1));
+        }
+    }
+
+    #[tokio::test]
+    async fn the_median_ignores_a_few_late_fsyncs() {
+        for (fsyncs, expected) in
+            [(vec![], None), (vec![1, 1, 900], Some(0)), (vec![200, 1, 210, 1_600, 205], Some(205))]
+        {
+            let mut disk = Disk::new();
+            fsyncs.iter().for_each(|millis| disk.sync(*millis));
+            assert_eq!(disk.0.median(), expected.map(Duration::from_millis), "{fsyncs:?}");
         }
     }
 

@@ -26,9 +26,9 @@ use tokio::time::{Instant, sleep};
 
 use self::decisions::{HandoverReason, VoterHealth};
 pub(super) use self::own_disk::SpaceProbe;
-use super::Inner;
+use super::{Inner, Store};
 use crate::{
-    disk::SpaceLevel,
+    disk::{SpaceLevel, UsualFsync},
     metrics,
     peer::{LeaderStatus, MemberHealth},
     types::MemberId,
@@ -44,6 +44,7 @@ const LEADER_STATUS_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Health {
     own: Mutex<MemberHealth>,
     disk_stutters: AtomicBool,
+    usual_fsync: UsualFsync,
     /// Whether this member leads and too few voters have free disk space.
     refuses_puts: AtomicBool,
     leader: Mutex<Option<(LeaderStatus, Instant)>>,
@@ -84,6 +85,13 @@ impl Health {
     pub(super) fn may_append(&self) -> bool {
         let is_critical = self.own().space == SpaceLevel::Critical;
         !is_critical || self.leader().is_some_and(|status| !status.accepts_puts)
+    }
+}
+
+impl Store {
+    /// Returns a handle that follows the usual duration of this member's fsyncs.
+    pub fn usual_fsync(&self) -> UsualFsync {
+        self.0.health.usual_fsync.clone()
     }
 }
 

@@ -67,6 +67,9 @@ impl Inner {
         let limit = lease / 2;
         let fsyncs = self.log.fsync_latencies().summary(limit, Instant::now());
         self.health.disk_stutters.store(fsyncs.stutters, Ordering::Relaxed);
+        if let Some(median) = self.log.fsync_latencies().median() {
+            self.health.usual_fsync.set(median);
+        }
         let before = self.health.own();
         let metrics = metrics::health();
         let level = space.map_or(before.space, |space| {
