@@ -35,6 +35,7 @@ use kontiki_api::{
     schema::{Schema, TypeId},
 };
 use kontiki_base::CancellationToken;
+use kontiki_features::Switches;
 use kontiki_raft::types::Revision;
 use kontiki_resources::{
     custom::CustomKind,
@@ -148,11 +149,12 @@ pub struct Caches {
 
 impl Caches {
     /// Empty caches for all resources of a catalogue.
-    pub fn new(catalogue: &Catalogue, keys: &Keys) -> Caches {
+    pub fn new(catalogue: &Catalogue, keys: &Keys, switches: &Switches) -> Caches {
         let resource = |row: &Arc<catalogue::ApiResource>| {
+            let strategy = kinds::switched_strategy(&row.group, &row.resource, switches);
             Arc::new(Resource {
                 row: row.clone(),
-                strategy: ResourceStrategy::Builtin(kinds::strategy(&row.group, &row.resource)),
+                strategy: ResourceStrategy::Builtin(strategy),
                 prefix: keys.resource(row),
                 cache: Arc::default(),
                 converted: None,
@@ -413,7 +415,7 @@ mod tests {
     use super::*;
 
     fn caches() -> Caches {
-        Caches::new(&Catalogue::builtin(), &Keys::new("/registry"))
+        Caches::new(&Catalogue::builtin(), &Keys::new("/registry"), &Switches::default())
     }
 
     #[test]

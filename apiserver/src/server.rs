@@ -118,7 +118,7 @@ impl ApiServer {
     ) -> Result<ApiServer, Error> {
         let storage = Arc::new(Storage::new(backend.clone(), &options.prefix));
         let catalogue = Arc::new(Catalogue::builtin());
-        let caches = Arc::new(Caches::new(&catalogue, storage.keys()));
+        let caches = Arc::new(Caches::new(&catalogue, storage.keys(), &options.switches));
         let (enable, disable) =
             (&options.enable_admission_plugins, &options.disable_admission_plugins);
         let admission = admission::Chain::select(enable, disable, &options.admission)?;

@@ -55,7 +55,7 @@ pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
         Box::new(loadbalancer::LoadBalancerController::new(options)),
         Box::new(serviceaccount::ServiceAccountController),
         Box::new(serviceaccount::TokensController::new(options)),
-        Box::new(statefulset::StatefulSetController),
+        Box::new(statefulset::StatefulSetController::new(options)),
         Box::new(nodelifecycle::TaintEvictionController::new(options)),
         Box::new(respread::RespreadController::new(options)),
         Box::new(tokencleaner::TokenCleaner),

@@ -7,7 +7,7 @@
 //!
 //! If a metric has no value, the others may only make the workload grow.
 //!
-//! The feature gate `HPAScaleToZero` is off and `HPAConfigurableTolerance` on, as in Kubernetes 1.36.
+//! A workload without replicas is left alone, unless its autoscaler has brought it there ([`zero`]).
 
 mod apis;
 mod behavior;
@@ -17,13 +17,16 @@ mod replicas;
 mod scale;
 mod selected_pods;
 mod status;
+mod zero;
 
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscaler};
 use kontiki_api::{Object, quantity::Quantity};
 
-use self::{behavior::Limits, replicas::Tolerances, scale::Scale, status::Status};
+use self::{
+    behavior::Limits, replicas::Tolerances, scale::Scale, status::Status, zero::ScaleToZero,
+};
 use crate::{
     Options,
     action::{Context, EventNote, Plan, Reconciliation, ReconciliationResult, Report},
@@ -33,13 +36,17 @@ use crate::{
     options::AutoscalerOptions,
 };
 
+const BELOW_MINIMUM: &str = "Current number of replicas below Spec.MinReplicas";
+
 pub(crate) struct HorizontalPodAutoscalerController {
     options: AutoscalerOptions,
+    zero: ScaleToZero,
 }
 
 impl HorizontalPodAutoscalerController {
     pub(crate) fn new(options: &Options) -> HorizontalPodAutoscalerController {
-        HorizontalPodAutoscalerController { options: options.autoscaler.clone() }
+        let zero = ScaleToZero { is_enabled: options.scale_to_zero };
+        HorizontalPodAutoscalerController { options: options.autoscaler.clone(), zero }
     }
 }
 
@@ -74,7 +81,7 @@ impl Controller for HorizontalPodAutoscalerController {
         if let Some(custom) = scale::custom(cache, scaler) {
             return Some(Query::Documents([custom.document()].into()));
         }
-        metrics_of(cache, scaler, &Responses::new()).map(Query::Documents)
+        metrics_of(cache, scaler, self.zero, &Responses::new()).map(Query::Documents)
     }
 
     fn follow_up(
@@ -85,7 +92,9 @@ impl Controller for HorizontalPodAutoscalerController {
     ) -> BTreeSet<Document> {
         let scaler = cache.horizontal_pod_autoscalers.get(key);
         let scaler = scaler.filter(|scaler| scale::custom(cache, scaler).is_some());
-        scaler.and_then(|scaler| metrics_of(cache, scaler, responses)).unwrap_or_default()
+        scaler
+            .and_then(|scaler| metrics_of(cache, scaler, self.zero, responses))
+            .unwrap_or_default()
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
@@ -102,7 +111,14 @@ impl Controller for HorizontalPodAutoscalerController {
         let mut result = Reconciliation { autoscalers, ..Reconciliation::default() };
         match scale::resolve(cache, scaler, context.responses) {
             Ok(scale) => {
-                let observed = Observed { cache, scaler, scale, options: &self.options, context };
+                let observed = Observed {
+                    cache,
+                    scaler,
+                    scale,
+                    options: &self.options,
+                    zero: self.zero,
+                    context,
+                };
                 observed.plan(&mut status, &mut result, &mut plan);
             }
             Err(error) => {
@@ -125,10 +141,12 @@ impl Controller for HorizontalPodAutoscalerController {
 fn metrics_of(
     cache: &ClusterCache,
     scaler: &HorizontalPodAutoscaler,
+    zero: ScaleToZero,
     responses: &Responses,
 ) -> Option<BTreeSet<Document>> {
     let scale = scale::resolve(cache, scaler, responses).ok()?;
-    let needs_metrics = scale.replicas != 0 && out_of_bounds(scaler, scale.replicas).is_none();
+    let needs_metrics =
+        !zero.is_paused(scaler, scale.replicas) && out_of_bounds(scaler, scale.replicas).is_none();
     let pods = scale.pods.to_text().ok().filter(|pods| needs_metrics && !pods.is_empty())?;
     let metrics = scaler.spec.metrics.iter().flatten();
     Some(
@@ -139,13 +157,13 @@ fn metrics_of(
 }
 
 /// Returns the replica bound that `current` violates, with a message; `None` if it is within
-/// bounds.
+/// bounds. From zero, the metrics decide.
 fn out_of_bounds(scaler: &HorizontalPodAutoscaler, current: i32) -> Option<(i32, &'static str)> {
     let (min, max) = (min_replicas(scaler), scaler.spec.max_replicas);
     if current > max {
         Some((max, "Current number of replicas above Spec.MaxReplicas"))
-    } else if current < min {
-        Some((min, "Current number of replicas below Spec.MinReplicas"))
+    } else if current < min && current != 0 {
+        Some((min, BELOW_MINIMUM))
     } else {
         None
     }
@@ -161,6 +179,7 @@ struct Observed<'a> {
     scaler: &'a HorizontalPodAutoscaler,
     scale: Scale<'a>,
     options: &'a AutoscalerOptions,
+    zero: ScaleToZero,
     context: Context<'a>,
 }
 
@@ -169,6 +188,7 @@ impl Observed<'_> {
         let message = "the HPA controller was able to get the target's current scale";
         status.set("AbleToScale", true, "SucceededGetScale", message);
         let current = self.scale.replicas;
+        self.zero.correct(self.scaler, current, status);
         let past =
             self.cache.scaling.get(&Key::from_object(self.scaler)).cloned().unwrap_or_default();
         if past.is_new() {
@@ -176,7 +196,7 @@ impl Observed<'_> {
         }
         result.result = Some(ReconciliationResult::UNCHANGED);
         let mut metrics = Vec::new();
-        let (desired, reason) = if current == 0 {
+        let (desired, reason) = if self.zero.is_paused(self.scaler, current) {
             let message = "scaling is disabled since the replica count of the target is zero";
             status.set("ScalingActive", false, "ScalingDisabled", message);
             plan.because("its target is scaled to 0");
@@ -192,6 +212,7 @@ impl Observed<'_> {
             let reason = match desired.replicas.cmp(&current) {
                 std::cmp::Ordering::Greater => format!("{} above target", desired.metric),
                 std::cmp::Ordering::Less => "All metrics below target".to_owned(),
+                std::cmp::Ordering::Equal if current == 0 => BELOW_MINIMUM.to_owned(),
                 std::cmp::Ordering::Equal => String::new(),
             };
             result.recommended.push(desired.replicas);
@@ -222,7 +243,8 @@ impl Observed<'_> {
         let allowed = limits.apply(self.scale.replicas, desired);
         status.set("AbleToScale", true, allowed.able.0, allowed.able.1);
         status.set("ScalingLimited", allowed.is_limited, allowed.limit.0, allowed.limit.1);
-        allowed.replicas
+        // The minimum may have been raised while the workload was at zero.
+        allowed.replicas.max(limits.min)
     }
 
     /// Changes the size of the target if it is not the desired one.
@@ -248,6 +270,11 @@ impl Observed<'_> {
             status.set("AbleToScale", false, "FailedUpdateScale", message);
             plan.because(format!("its target could not be scaled: {error}"));
             result.result = Some(ReconciliationResult::FAILED);
+            return;
+        }
+        if self.zero.record(self.scaler, desired, status) {
+            plan.because("its condition ScaledToZero is written first");
+            plan.recheck(zero::RECHECK);
             return;
         }
         let size = format!("New size: {desired}; reason: {reason}");

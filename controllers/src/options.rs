@@ -19,6 +19,10 @@ pub struct Options {
     pub controllers: Vec<String>,
     /// `--horizontal-pod-autoscaler-*`.
     pub autoscaler: AutoscalerOptions,
+    /// The feature gate `HPAScaleToZero`.
+    pub scale_to_zero: bool,
+    /// The feature gate `MaxUnavailableStatefulSet`.
+    pub stateful_set_max_unavailable: bool,
     /// `--node-monitor-period`: a node is looked at this often even if nothing happens.
     pub node_monitor_period: Duration,
     /// `--node-monitor-grace-period`: how long a node may go without a heartbeat.
@@ -109,6 +113,8 @@ impl Default for Options {
         Options {
             controllers: vec!["*".to_owned()],
             autoscaler: AutoscalerOptions::default(),
+            scale_to_zero: false,
+            stateful_set_max_unavailable: false,
             node_monitor_period: Duration::from_secs(5),
             node_monitor_grace_period: Duration::from_secs(50),
             node_startup_grace_period: Duration::from_secs(60),

@@ -5,13 +5,11 @@
 //! `podManagementPolicy: OrderedReady` the first pod that is not available ends the plan.
 //!
 //! Invariants of every plan: an ordinal has one pod; with OrderedReady a pod is created only if all
-//! before it are available, and the highest surplus pod is deleted first; an update deletes one pod
-//! at a time, from the highest ordinal.
+//! before it are available, and the highest surplus pod is deleted first; an update deletes pods
+//! from the highest ordinal, one at a time unless the gate `MaxUnavailableStatefulSet` allows more.
 //!
 //! Where a bad template would block its own correction, this goes further than Kubernetes: a pod that
 //! is not ready is replaced if its revision is outdated and never worked ([`replicas`]).
-//!
-//! The feature gate `MaxUnavailableStatefulSet` is off, as in Kubernetes 1.36.
 
 mod events;
 mod identity;
@@ -32,6 +30,7 @@ use kontiki_api::{Object, selector::labels};
 
 use self::revision::Rollout;
 use crate::{
+    Options,
     action::{Context, Plan, UNREADABLE_RECHECK},
     cluster_cache::{CachedPod, Change, ClusterCache, ControllerRevision, Key, Kind},
     controller::{Controller, Keys},
@@ -39,7 +38,20 @@ use crate::{
     revisions::Revisions,
 };
 
-pub(crate) struct StatefulSetController;
+pub(crate) struct StatefulSetController {
+    updates: rolling::Pace,
+}
+
+impl StatefulSetController {
+    pub(crate) fn new(options: &Options) -> StatefulSetController {
+        let updates = if options.stateful_set_max_unavailable {
+            rolling::Pace::UpToMaxUnavailable
+        } else {
+            rolling::Pace::OneByOne
+        };
+        StatefulSetController { updates }
+    }
+}
 
 impl Controller for StatefulSetController {
     fn name(&self) -> &'static str {
@@ -82,7 +94,7 @@ impl Controller for StatefulSetController {
     }
 
     fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
-        plan(cache, key, context)
+        plan(cache, key, context, self.updates)
     }
 }
 
@@ -162,7 +174,7 @@ fn is_running_and_ready(pod: &CachedPod) -> bool {
 }
 
 /// Plans the next writes of one StatefulSet.
-pub(crate) fn plan(cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
+fn plan(cache: &ClusterCache, key: &Key, context: Context<'_>, updates: rolling::Pace) -> Plan {
     let Some(set) = cache.stateful_sets.get(key) else { return Plan::nothing("it does not exist") };
     let Some(spec) = set.spec.as_ref() else { return Plan::nothing("it has no spec") };
     let mut plan = Plan::default();
@@ -202,7 +214,7 @@ pub(crate) fn plan(cache: &ClusterCache, key: &Key, context: Context<'_>) -> Pla
     plan.then(write.or_else(|| rollout.mark_rolled_out(&observed, &revisions)));
     status::plan(&observed, &rollout, &mut plan);
     if replicas::plan(&observed, &rollout, &mut plan) && scale_down::plan(&observed, &mut plan) {
-        rolling::plan(&observed, &rollout, &mut plan);
+        rolling::plan(&observed, &rollout, updates, &mut plan);
     }
     plan.then(rollout.outdated(&observed, &revisions));
     plan

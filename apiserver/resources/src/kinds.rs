@@ -78,6 +78,7 @@ mod webhook_client;
 mod webhook_configuration;
 
 use kontiki_api::names;
+use kontiki_features::Switches;
 
 pub use self::{pod::qos::qos_class, tolerations::validate_toleration_lists};
 use crate::strategy::Strategy;
@@ -168,6 +169,24 @@ impl Strategy for DefaultStrategy {
     }
 }
 
+/// Returns the strategy of a resource under these feature gates.
+pub fn switched_strategy(
+    group: &str,
+    resource: &str,
+    switches: &Switches,
+) -> &'static dyn Strategy {
+    match (group, resource) {
+        ("apps", "statefulsets") if switches.stateful_set_max_unavailable => {
+            &stateful_set::WITH_MAX_UNAVAILABLE
+        }
+        ("autoscaling", "horizontalpodautoscalers") if switches.scale_to_zero => {
+            &horizontal_pod_autoscaler::WITH_SCALE_TO_ZERO
+        }
+        _ => strategy(group, resource),
+    }
+}
+
+/// Returns the strategy of a resource under the default feature gates.
 pub fn strategy(group: &str, resource: &str) -> &'static dyn Strategy {
     find(group, resource).unwrap_or(&DefaultStrategy)
 }

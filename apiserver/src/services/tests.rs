@@ -79,7 +79,9 @@ struct Cluster {
 impl Cluster {
     fn new(authority: &Authority) -> Cluster {
         let tasks = Tasks::new();
-        let caches = Arc::new(Caches::new(&Catalogue::builtin(), &Keys::new("/registry")));
+        let switches = kontiki_features::Switches::default();
+        let caches =
+            Arc::new(Caches::new(&Catalogue::builtin(), &Keys::new("/registry"), &switches));
         let roots = Roots { pem: authority.certificate_pem.clone() };
         let client = authority.issue(&CertificateRequest::client("server", None)).unwrap();
         let tunnels = Arc::new(Tunnels::new(true, caches.clone(), &tasks));

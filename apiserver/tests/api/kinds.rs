@@ -264,3 +264,49 @@ async fn bindings_and_component_statuses_work() {
     assert_eq!(looked["spec"]["ephemeralContainers"][0]["name"], "look");
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn gates_allow_zero_replicas_and_several_unavailable_members() {
+    let sets = "/apis/apps/v1/namespaces/default/statefulsets";
+    let set = |name: &str, rolling: Value| {
+        json!({"metadata": {"name": name}, "spec": {
+            "selector": {"matchLabels": {"a": "d"}},
+            "updateStrategy": {"rollingUpdate": rolling},
+            "template": {
+                "metadata": {"labels": {"a": "d"}},
+                "spec": {"containers": [{"name": "c", "image": "i"}]},
+            },
+        }})
+    };
+    let scalers = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers";
+    let scaler = |metrics: Value| {
+        json!({"metadata": {"generateName": "s"}, "spec": {
+            "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "d"},
+            "minReplicas": 0, "maxReplicas": 2, "metrics": metrics,
+        }})
+    };
+    let target = json!({"type": "Value", "value": "1"});
+    let external =
+        json!({"type": "External", "external": {"metric": {"name": "jobs"}, "target": target}});
+    for (is_on, given, unset, code) in
+        [(false, json!(null), json!(null), 422), (true, json!(3), json!(1), 201)]
+    {
+        let gates = format!("HPAScaleToZero={is_on},MaxUnavailableStatefulSet={is_on}");
+        let switches = kontiki_features::Switches::from_list(&gates);
+        let cluster = Cluster::start_with(|options| options.switches = switches).await;
+        let admin = cluster.admin();
+        for (set, expected) in
+            [(set("given", json!({"maxUnavailable": 3})), given), (set("unset", json!({})), unset)]
+        {
+            let stored = admin.create(sets, &set).await.ok();
+            assert_eq!(
+                stored["spec"]["updateStrategy"]["rollingUpdate"]["maxUnavailable"],
+                expected
+            );
+        }
+        assert_eq!(admin.create(scalers, &scaler(json!([external]))).await.code, code);
+        let by_cpu = admin.create(scalers, &scaler(json!([]))).await;
+        assert!(by_cpu.refusal().contains("at least one Object or External metric"));
+        cluster.stop().await;
+    }
+}

@@ -113,6 +113,8 @@ fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controlle
     let cluster = &prepared.state.cluster;
     kontiki_controllers::Options {
         autoscaler: config.autoscaler.clone(),
+        scale_to_zero: config.common.switches.scale_to_zero,
+        stateful_set_max_unavailable: config.common.switches.stateful_set_max_unavailable,
         controllers: config.controllers.clone(),
         node_monitor_period: config.node_monitor_period,
         node_monitor_grace_period: config.node_monitor_grace_period,

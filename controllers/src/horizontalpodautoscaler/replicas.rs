@@ -199,6 +199,9 @@ pub(super) fn from_total(
     tolerances: Tolerances,
 ) -> Result<i32, String> {
     let ratio = value as f64 / target as f64;
+    if current == 0 {
+        return Ok(scaled(ratio, 1));
+    }
     if tolerances.contain(ratio) {
         return Ok(current);
     }

@@ -47,6 +47,12 @@ impl Status {
         condition.message = Some(message.into());
     }
 
+    pub(super) fn remove(&mut self, type_: &str) {
+        if let Some(conditions) = &mut self.updated.conditions {
+            conditions.retain(|condition| condition.type_ != type_);
+        }
+    }
+
     /// Sets the current size and the metrics.
     pub(super) fn measured(&mut self, replicas: i32, metrics: Vec<MetricStatus>) {
         self.updated.current_replicas = Some(replicas).filter(|replicas| *replicas != 0);

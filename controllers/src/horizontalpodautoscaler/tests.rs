@@ -4,6 +4,7 @@ mod limits;
 mod load;
 mod metrics;
 mod replicas;
+mod zero;
 
 use std::time::Duration;
 

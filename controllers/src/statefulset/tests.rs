@@ -7,7 +7,7 @@ mod updates;
 use expect_test::{Expect, expect};
 use kontiki_json::{Value, json};
 
-use super::plan;
+use super::{plan, rolling::Pace};
 use crate::{
     action::Plan,
     cluster_cache::{Key, Kind},
@@ -17,6 +17,7 @@ use crate::{
 /// A fake API server with the StatefulSet `web`, and a kubelet.
 struct Cluster {
     fake: Fake,
+    updates: Pace,
 }
 
 impl Cluster {
@@ -30,7 +31,7 @@ impl Cluster {
             "updateStrategy": {"type": "RollingUpdate", "rollingUpdate": {"partition": 0}},
         });
         let fake = Fake::new(&format!("StatefulSet web {}", json!({ "spec": base })));
-        let mut cluster = Cluster { fake };
+        let mut cluster = Cluster { fake, updates: Pace::OneByOne };
         cluster.edit(spec);
         cluster
     }
@@ -54,7 +55,7 @@ impl Cluster {
     }
 
     fn plan(&self) -> Plan {
-        plan(&self.fake.cache, &key("web"), context())
+        plan(&self.fake.cache, &key("web"), context(), self.updates)
     }
 
     /// Compares the plan without status writes, and executes it.
@@ -331,7 +332,7 @@ fn changes_wake_the_stateful_set() {
     let cache = &cluster.fake.cache;
     let woken = |change: Change<'_>| {
         let mut keys = Keys::new();
-        StatefulSetController.wake(cache, &change, &mut keys);
+        StatefulSetController::new(&crate::Options::default()).wake(cache, &change, &mut keys);
         keys.into_iter().collect::<Vec<Key>>()
     };
     let pod = cache.pods.get(&key("web-0")).expect("a pod");

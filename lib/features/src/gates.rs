@@ -33,7 +33,7 @@ mod tests {
         assert_eq!(check_feature_gates(same), []);
         let refused = [
             ("SidecarContainers=false", CannotDisable),
-            ("HPAScaleToZero=true", CannotEnable),
+            ("GenericWorkload=true", CannotEnable),
             ("APIServerTracing=true", CannotEnable),
             ("AllBeta=true", CannotEnable),
             ("AllBeta=false", CannotDisable),

@@ -12,13 +12,15 @@ const FORMERLY_OFF: [&str; 6] = [
     "SystemdWatchdog",
 ];
 
-/// The features that a server can turn off.
+/// The features that a server can turn on or off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Switches {
     pub flagz: bool,
     pub statusz: bool,
     pub constrained_impersonation: bool,
     pub token_request_uid: bool,
+    pub scale_to_zero: bool,
+    pub stateful_set_max_unavailable: bool,
     /// The gates that stay on although they were given `false`.
     pub ignored: Vec<String>,
 }
@@ -30,6 +32,8 @@ impl Default for Switches {
             statusz: true,
             constrained_impersonation: true,
             token_request_uid: true,
+            scale_to_zero: false,
+            stateful_set_max_unavailable: false,
             ignored: Vec::new(),
         }
     }
@@ -56,6 +60,8 @@ impl Switches {
             "ComponentFlagz" => Some(&mut self.flagz),
             "ComponentStatusz" => Some(&mut self.statusz),
             "ConstrainedImpersonation" => Some(&mut self.constrained_impersonation),
+            "HPAScaleToZero" => Some(&mut self.scale_to_zero),
+            "MaxUnavailableStatefulSet" => Some(&mut self.stateful_set_max_unavailable),
             "TokenRequestServiceAccountUIDValidation" => Some(&mut self.token_request_uid),
             _ => None,
         }

@@ -85,7 +85,7 @@ async fn dependents_and_namespaces_are_deleted_if_asked() -> Result<()> {
 async fn what_kontiki_lacks_is_refused_unless_it_is_to_be_ignored() -> Result<()> {
     let (_assets, mut plane) = with_etcd(&["--ignore=resource.k8s.io/v1beta2,It's"]).await?;
     for (flag, named) in [
-        ("--feature-gates=HPAScaleToZero=true", "HPAScaleToZero"),
+        ("--feature-gates=GenericWorkload=true", "GenericWorkload"),
         ("--runtime-config=resource.k8s.io/v1beta1=true", "resource.k8s.io/v1beta1"),
         ("--allow-privileged=false", "--allow-privileged"),
         ("--tracing-config-file=a", "--tracing-config-file"),

@@ -12,7 +12,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("apiserver/access",         "apiserver/webhook lib/api lib/base lib/cel lib/client lib/files lib/json lib/routing"),
     ("apiserver/admission",      "apiserver/webhook lib"),
     ("apiserver/grpc",           "lib"),
-    ("apiserver/resources",      "apiserver/structural lib/api lib/base lib/cel lib/json"),
+    ("apiserver/resources",      "apiserver/structural lib/api lib/base lib/cel lib/features lib/json"),
     ("apiserver/statemetrics",   "lib"),
     ("apiserver/structural",     "lib/api lib/cel lib/json"),
     ("apiserver/webhook",        "lib"),

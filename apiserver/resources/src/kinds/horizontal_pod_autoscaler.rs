@@ -25,15 +25,12 @@ const WINDOW_SECONDS_MAX: i64 = 3600;
 const PERIOD_SECONDS_MAX: i64 = 1800;
 
 /// The strategy of `horizontalpodautoscalers`, in both versions.
-pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
+pub(super) const STRATEGY: StrategyHooks = StrategyHooks {
     set_defaults,
     prepare_for_create: |object, _| {
         value::set(object, "status", json!({}));
     },
-    validate: |errors, scaler| {
-        let later = as_v2(scaler.value);
-        validate_v2(errors, &Field::root(&later));
-    },
+    validate: |errors, scaler| validate(errors, scaler, 1),
     validate_status_update: |errors, new, _| {
         errors.validate_nonnegative_fields(
             &new.child("status"),
@@ -43,6 +40,10 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
     has_status: true,
     ..DEFAULT_HOOKS
 };
+
+/// The strategy with the feature gate `HPAScaleToZero`.
+pub(super) const WITH_SCALE_TO_ZERO: StrategyHooks =
+    StrategyHooks { validate: |errors, scaler| validate(errors, scaler, 0), ..STRATEGY };
 
 /// Converts an object to v2.
 fn as_v2(object: &Value) -> Cow<'_, Value> {
@@ -88,12 +89,14 @@ fn set_scaling_rules_defaults(rules: &mut Value, policies: &Value) {
     }
 }
 
-fn validate_v2(errors: &mut Errors, scaler: &Field<'_>) {
+fn validate(errors: &mut Errors, scaler: &Field<'_>, least_replicas: i64) {
+    let later = as_v2(scaler.value);
+    let scaler = Field::root(&later);
     let spec = scaler.child("spec");
     let (min, max) = (spec.child("minReplicas"), spec.child("maxReplicas"));
-    if min.number().is_some_and(|min| min < 1) {
-        let detail = "must be greater than or equal to 1";
-        errors.invalid(&min.path, min.value.clone(), detail);
+    if min.number().is_some_and(|min| min < least_replicas) {
+        let detail = format!("must be greater than or equal to {least_replicas}");
+        errors.invalid(&min.path, min.value.clone(), &detail);
     }
     let maximum = max.number().unwrap_or_default();
     match maximum {

@@ -35,14 +35,34 @@ const UPDATE_STRATEGY: &[GoField] = &[
 ];
 
 /// The strategy of `statefulsets`.
-pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
-    validate_name: names::dns1123_label,
+pub(super) const STRATEGY: StrategyHooks = StrategyHooks {
     set_defaults,
     prepare_for_create: |object, _| {
-        value::set(object, "status", json!({"replicas": 0, "availableReplicas": 0}));
-        drop_disabled_fields(object, None);
+        prepare_for_create(object);
+        drop_max_unavailable(object);
     },
-    prepare_for_update: |object, old| drop_disabled_fields(object, Some(&old["spec"])),
+    prepare_for_update: |object, old| {
+        prepare_for_update(object, old);
+        if old["spec"]["updateStrategy"]["rollingUpdate"]["maxUnavailable"].is_null() {
+            drop_max_unavailable(object);
+        }
+    },
+    ..WITH_MAX_UNAVAILABLE
+};
+
+/// The strategy with the feature gate `MaxUnavailableStatefulSet`.
+pub(super) const WITH_MAX_UNAVAILABLE: StrategyHooks = StrategyHooks {
+    validate_name: names::dns1123_label,
+    set_defaults: |object| {
+        set_defaults(object);
+        if value::text(&object["spec"]["updateStrategy"], "type") == "RollingUpdate"
+            && let Some(rolling) = rolling_update(object)
+        {
+            value::set_default_if_absent(rolling, "maxUnavailable", 1);
+        }
+    },
+    prepare_for_create: |object, _| prepare_for_create(object),
+    prepare_for_update,
     warnings,
     validate: |errors, set| {
         validate(errors, set, true);
@@ -96,18 +116,25 @@ fn set_defaults(object: &mut Value) {
     pod_template_spec::set_defaults(spec);
 }
 
-fn drop_disabled_fields(object: &mut Value, old: Option<&Value>) {
+fn prepare_for_create(object: &mut Value) {
+    value::set(object, "status", json!({"replicas": 0, "availableReplicas": 0}));
+    pod_template_spec::drop_disabled_fields(value::child_or_insert(object, "spec"), None);
+}
+
+fn prepare_for_update(object: &mut Value, old: &Value) {
     let spec = value::child_or_insert(object, "spec");
-    pod_template_spec::drop_disabled_fields(spec, old);
-    // The feature gate `MaxUnavailableStatefulSet` is off.
-    let had =
-        old.is_some_and(|old| !old["updateStrategy"]["rollingUpdate"]["maxUnavailable"].is_null());
-    let strategy = value::child_mut(spec, "updateStrategy");
-    if let Some(rolling) = strategy.and_then(|strategy| value::child_mut(strategy, "rollingUpdate"))
-        && !had
-    {
+    pod_template_spec::drop_disabled_fields(spec, Some(&old["spec"]));
+}
+
+fn drop_max_unavailable(object: &mut Value) {
+    if let Some(rolling) = rolling_update(object) {
         value::remove(rolling, "maxUnavailable");
     }
+}
+
+fn rolling_update(object: &mut Value) -> Option<&mut Value> {
+    let strategy = value::child_mut(value::child_mut(object, "spec")?, "updateStrategy")?;
+    value::child_mut(strategy, "rollingUpdate")
 }
 
 fn validate(errors: &mut Errors, set: &Field<'_>, is_new: bool) {

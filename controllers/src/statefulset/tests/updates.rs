@@ -3,7 +3,7 @@
 use expect_test::expect;
 use kontiki_json::json;
 
-use super::{Cluster, template};
+use super::{Cluster, Pace, template};
 use crate::cluster_cache::Kind;
 
 #[test]
@@ -159,4 +159,55 @@ fn undo_uses_the_former_revision_and_old_ones_are_deleted() {
         .collect();
     images.sort();
     assert_eq!(images, ["4 \"web:2\"", "5 \"web:4\""]);
+}
+
+#[test]
+fn max_unavailable_counts_only_with_its_gate() {
+    // A row has the field, the partition, an unready pod, and the ordinals that are deleted first.
+    for (pace, allowed, partition, unready, expected) in [
+        (Pace::OneByOne, json!(3), 0, None, "5"),
+        (Pace::UpToMaxUnavailable, json!(3), 0, None, "543"),
+        (Pace::UpToMaxUnavailable, json!(null), 0, None, "5"),
+        (Pace::UpToMaxUnavailable, json!("45%"), 0, None, "54"),
+        (Pace::UpToMaxUnavailable, json!("1%"), 0, None, "5"),
+        (Pace::UpToMaxUnavailable, json!(3), 4, None, "54"),
+        (Pace::UpToMaxUnavailable, json!(3), 9, None, ""),
+        (Pace::UpToMaxUnavailable, json!(3), 2, Some("web-0"), "54"),
+        (Pace::UpToMaxUnavailable, json!(1), 2, Some("web-0"), ""),
+    ] {
+        let rolling = json!({"partition": partition, "maxUnavailable": allowed});
+        let strategy = json!({"type": "RollingUpdate", "rollingUpdate": rolling});
+        let spec =
+            json!({"replicas": 6, "podManagementPolicy": "Parallel", "updateStrategy": strategy});
+        let mut cluster = Cluster::ready(&spec);
+        cluster.updates = pace;
+        if let Some(name) = unready {
+            cluster.set_pod(name, "Running", false);
+        }
+        cluster.edit(&json!({"template": template("web:2")}));
+        let plan = crate::testing::render(&cluster.plan());
+        let deleted = plan.lines().filter_map(|line| line.strip_prefix("delete Pod web-"));
+        assert_eq!(String::from_iter(deleted), expected, "{rolling} {unready:?}");
+
+        cluster.set_pod("web-0", "Running", true);
+        cluster.settle();
+        assert_eq!(cluster.pods().matches("web:1").count(), partition.min(6), "{rolling}");
+    }
+}
+
+#[test]
+fn a_bad_template_is_rolled_back_although_its_pod_uses_up_max_unavailable() {
+    let mut cluster = Cluster::ready(&json!({"podManagementPolicy": "Parallel"}));
+    cluster.updates = Pace::UpToMaxUnavailable;
+    cluster.edit(&json!({"template": template("bad")}));
+    for _ in 0..2 {
+        cluster.kubelet();
+        cluster.fake.apply(cluster.plan(), |_| {});
+    }
+    cluster.set_pod("web-2", "Running", false);
+    cluster.settle();
+    assert_eq!(cluster.pods(), "web-0=web:1 web-1=web:1 web-2=bad");
+    cluster.edit(&json!({"template": template("web:1")}));
+    cluster.settle();
+    assert_eq!(cluster.pods(), "web-0=web:1 web-1=web:1 web-2=web:1");
 }
