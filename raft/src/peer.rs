@@ -91,8 +91,8 @@ pub(crate) enum MembershipRequest {
     },
     /// Transfers leadership to another voter.
     TransferLeadership {
-        /// The leader when the request was made: if another member leads by now, nothing is left to
-        /// do.
+        /// The leader when the request was made. If another member leads by now and `to` is `None`,
+        /// nothing is left to do.
         from: MemberId,
         /// The successor; `None` chooses the voter with the most complete log.
         to: Option<MemberId>,

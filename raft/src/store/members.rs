@@ -159,7 +159,16 @@ impl Store {
             last: "no leader is known".to_owned(),
         })?;
         let from = known.map_err(|_| Error::ShutDown)?.leader.unwrap_or_default();
-        self.0.request_membership_change(MembershipRequest::TransferLeadership { from, to }).await
+        let request = MembershipRequest::TransferLeadership { from, to };
+        self.0.request_membership_change(request).await?;
+        let Some(to) = to else { return Ok(()) };
+        // A leader of release 0.3.0 reports success whoever leads afterwards.
+        let moved = leadership.wait_for(|now| now.leader == Some(to));
+        let moved = timeout(HANDOVER_MAX, moved).await.map_err(|_| Error::Timeout {
+            waited: HANDOVER_MAX,
+            last: format!("{to} has not become the leader; try again"),
+        })?;
+        moved.map(drop).map_err(|_| Error::ShutDown)
     }
 }
 

@@ -55,8 +55,7 @@ async fn leadership_transfer_to_a_member_fails_no_request() {
         for round in 1..=6 {
             let (asked, to) = (&nodes[(round + 1) % 3].store, nodes[round % 3].store.id());
             asked.move_leadership(Some(to)).await.unwrap();
-            let mut leadership = asked.leadership();
-            leadership.wait_for(|now| now.leader == Some(to)).await.unwrap();
+            assert_eq!(asked.leadership().borrow().leader, Some(to));
         }
         done.cancel();
     };

@@ -65,8 +65,10 @@ impl Inner {
             MembershipRequest::Promote(member) => self.promote(*member).await,
             MembershipRequest::Replace { lost, with } => self.replace(*lost, *with).await,
             // If the request is repeated after the transfer, the successor must not transfer it
-            // again.
-            MembershipRequest::TransferLeadership { from, .. } if *from != self.identity.member => {
+            // again. With a named successor that cannot happen, and `from` may just be outdated.
+            MembershipRequest::TransferLeadership { from, to: None }
+                if *from != self.identity.member =>
+            {
                 Attempt::Done(())
             }
             MembershipRequest::TransferLeadership { to, .. } => self.transfer(*to).await,

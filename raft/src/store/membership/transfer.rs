@@ -47,9 +47,6 @@ impl Inner {
     /// Transfers leadership to a voter, or to the one with the most complete log.
     pub(in crate::store) async fn transfer(&self, to: Option<MemberId>) -> Attempt<()> {
         let own = self.identity.member;
-        if to == Some(own) {
-            return Attempt::Done(());
-        }
         // A new leader has not heard from the others yet.
         let known = |raft: &RaftMetrics<TypeConfig>| {
             raft.state != ServerState::Leader || successor(raft, to).is_ok()
@@ -64,6 +61,7 @@ impl Inner {
             successor(&raft, to)
         };
         let successor = match successor {
+            Ok(successor) if successor == own.0 => return Attempt::Done(()),
             Ok(successor) => successor,
             Err(reason) => return Attempt::Refused(reason),
         };
@@ -73,7 +71,10 @@ impl Inner {
         }
         let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != own));
         match tokio::time::timeout(HANDOVER_MAX, moved).await {
-            Ok(Ok(_)) => Attempt::Done(()),
+            Ok(Ok(now)) if to.is_none() || now.leader == to => Attempt::Done(()),
+            Ok(Ok(_)) => {
+                Attempt::Retry(format!("another member than {} was elected", MemberId(successor)))
+            }
             Ok(Err(_)) => Attempt::Stopped,
             Err(_) => Attempt::Retry(format!("{} has not taken over", MemberId(successor))),
         }
