@@ -188,7 +188,6 @@ impl Observed<'_> {
         let message = "the HPA controller was able to get the target's current scale";
         status.set("AbleToScale", true, "SucceededGetScale", message);
         let current = self.scale.replicas;
-        self.zero.correct(self.scaler, current, status);
         let past =
             self.cache.scaling.get(&Key::from_object(self.scaler)).cloned().unwrap_or_default();
         if past.is_new() {
@@ -220,6 +219,8 @@ impl Observed<'_> {
             (self.limit(desired.replicas, past, initial, status), reason)
         };
         status.measured(current, metrics);
+        let keeps_pods = current > 0 && desired > 0;
+        self.zero.correct(self.scaler, keeps_pods, status);
         self.resize(desired, &reason, status, result, plan);
     }
 

@@ -30,12 +30,12 @@ impl ScaleToZero {
     pub(super) fn correct(
         self,
         scaler: &HorizontalPodAutoscaler,
-        replicas: i32,
+        keeps_pods: bool,
         status: &mut Status,
     ) {
         if !self.is_enabled {
             status.remove(CONDITION);
-        } else if replicas > 0 && is_recorded(scaler) {
+        } else if keeps_pods && is_recorded(scaler) {
             set_condition(false, status);
         }
     }

@@ -54,8 +54,11 @@ fn delete_several(observed: &Observed<'_>, rollout: &Rollout<'_>, plan: &mut Pla
     let first_updated = observed.updated_ordinals().start.min(ordinals.end);
     let outdated = pods_in(first_updated..ordinals.end).rev();
     let outdated = outdated.filter(|pod| needs_replacement(pod, rollout));
+    // Only ordered sets mark the revisions that have worked, so the status has to tell.
+    let is_unproven =
+        |pod: &CachedPod| rollout.has_failed(pod) && revision::from_pod(pod) != rollout.current;
     let (failed, others): (Vec<_>, Vec<_>) =
-        outdated.partition(|pod| !is_running_and_ready(pod) && rollout.has_failed(pod));
+        outdated.partition(|pod| !is_running_and_ready(pod) && is_unproven(pod));
     if unavailable >= allowed && !others.is_empty() {
         plan.because(format!("the update waits: {unavailable} of {replicas} pods are unavailable"));
     }

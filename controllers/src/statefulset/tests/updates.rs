@@ -174,6 +174,7 @@ fn max_unavailable_counts_only_with_its_gate() {
         (Pace::UpToMaxUnavailable, json!(3), 9, None, ""),
         (Pace::UpToMaxUnavailable, json!(3), 2, Some("web-0"), "54"),
         (Pace::UpToMaxUnavailable, json!(1), 2, Some("web-0"), ""),
+        (Pace::UpToMaxUnavailable, json!(1), 0, Some("web-0"), ""),
     ] {
         let rolling = json!({"partition": partition, "maxUnavailable": allowed});
         let strategy = json!({"type": "RollingUpdate", "rollingUpdate": rolling});
