@@ -394,7 +394,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.shared.tail.lock().purge(first_kept);
         self.shared.log_size.lock().purge(first_kept);
         self.shared.durable.raise(last.index);
-        self.shared.flusher.queue(Item::Purged(0..first_kept))
+        self.shared.flusher.queue(Item::Purged { first_kept })
     }
 }
 

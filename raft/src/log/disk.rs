@@ -35,6 +35,6 @@ pub(crate) trait LogDisk: Send + Sync {
     /// Walks entries in order, beginning with index `from`.
     fn walk(&self, from: u64, visit: &mut VisitEntry<'_>) -> io::Result<()>;
 
-    /// Deletes those of these entries that it can delete without rewriting others.
-    fn reclaim(&self, removed: Range<u64>) -> io::Result<()>;
+    /// Deletes those entries before `first_kept` that it can delete without rewriting others.
+    fn reclaim(&self, first_kept: u64) -> io::Result<()>;
 }

@@ -1,6 +1,6 @@
 //! Group commit: one thread makes all queued appends durable with one flush.
 
-use std::{io, ops::Range, sync::Arc};
+use std::{io, sync::Arc};
 
 use openraft::storage::IOFlushed;
 use tokio::time::Instant;
@@ -25,9 +25,9 @@ const QUEUE_MAX: usize = 4_096;
 pub(super) enum Item {
     /// An append that is written but not durable.
     Append(Ticket, IOFlushed<TypeConfig>),
-    /// All entries up to a purge that is not durable yet. Their files are deleted only once it is:
+    /// A purge that is not durable yet. The files of its entries are deleted only once it is:
     /// otherwise a crash could leave a log that refers to missing entries.
-    Purged(Range<u64>),
+    Purged { first_kept: u64 },
 }
 
 /// The thread that makes appends durable.
@@ -59,17 +59,17 @@ fn commit(
         }
     }
     // Deleting tables takes an fsync of its own, for which no durable append should wait.
-    let mut purged = None;
+    let mut purged_below = None;
     for item in items.drain(..) {
         match item {
             Item::Append(_, callback) => {
                 callback.io_completed(outcome.clone().map_err(io::Error::other));
             }
-            Item::Purged(entries) => purged = Some(entries),
+            Item::Purged { first_kept } => purged_below = Some(first_kept),
         }
     }
-    if let Some(entries) = purged.filter(|_| outcome.is_ok())
-        && let Err(error) = disk.reclaim(entries)
+    if let Some(first_kept) = purged_below.filter(|_| outcome.is_ok())
+        && let Err(error) = disk.reclaim(first_kept)
     {
         tracing::error!("failed to free the space of purged log entries: {error}");
     }

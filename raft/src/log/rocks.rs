@@ -119,10 +119,10 @@ impl LogDisk for RocksLog {
         Ok(())
     }
 
-    fn reclaim(&self, removed: Range<u64>) -> io::Result<()> {
+    fn reclaim(&self, first_kept: u64) -> io::Result<()> {
         // RocksDB includes the end of this range.
-        let Some(last) = removed.clone().next_back() else { return Ok(()) };
-        let (from, to) = (removed.start.to_be_bytes(), last.to_be_bytes());
+        let Some(last) = first_kept.checked_sub(1) else { return Ok(()) };
+        let (from, to) = (0_u64.to_be_bytes(), last.to_be_bytes());
         self.db.delete_file_in_range_cf(&self.column(ENTRIES), from, to).map_err(io_error)
     }
 }
@@ -331,7 +331,7 @@ mod tests {
             log.db.compact_range_cf(&log.column(ENTRIES), first, last);
         }
         for (first_kept, first_stored) in [(0, 0), (9, 0), (10, 10), (19, 10), (25, 20)] {
-            log.reclaim(0..first_kept).unwrap();
+            log.reclaim(first_kept).unwrap();
             let mut stored = Vec::new();
             let mut collect = |index, _: &[u8]| {
                 stored.push(index);

@@ -1,7 +1,5 @@
 //! Tests of the Raft log.
 
-use std::ops::Range;
-
 use openraft::testing::log_id;
 
 use super::*;
@@ -10,7 +8,7 @@ use super::*;
 struct RecordingDisk {
     disk: RocksLog,
     syncs: Mutex<usize>,
-    reclaimed: Mutex<Vec<(Range<u64>, usize)>>,
+    reclaimed: Mutex<Vec<(u64, usize)>>,
 }
 
 impl LogDisk for RecordingDisk {
@@ -36,9 +34,9 @@ impl LogDisk for RecordingDisk {
         self.disk.walk(from, visit)
     }
 
-    fn reclaim(&self, removed: Range<u64>) -> io::Result<()> {
-        self.reclaimed.lock().push((removed.clone(), *self.syncs.lock()));
-        self.disk.reclaim(removed)
+    fn reclaim(&self, first_kept: u64) -> io::Result<()> {
+        self.reclaimed.lock().push((first_kept, *self.syncs.lock()));
+        self.disk.reclaim(first_kept)
     }
 }
 
@@ -51,7 +49,7 @@ async fn files_are_deleted_only_after_the_purge_is_durable() {
     let mut log = LogStore::on(disk.clone()).unwrap();
     log.purge(log_id::<TypeConfig>(1, 1, 9)).await.unwrap();
     log.close();
-    assert_eq!(*disk.reclaimed.lock(), [(0..10, 1)]);
+    assert_eq!(*disk.reclaimed.lock(), [(10, 1)]);
 }
 
 #[tokio::test]

@@ -180,7 +180,7 @@ impl LogDisk for SimLog {
         Ok(())
     }
 
-    fn reclaim(&self, _removed: Range<u64>) -> io::Result<()> {
+    fn reclaim(&self, _first_kept: u64) -> io::Result<()> {
         Ok(())
     }
 }
