@@ -39,15 +39,15 @@ use crate::{
 };
 
 pub(crate) struct StatefulSetController {
-    updates: rolling::Pace,
+    updates: rolling::UpdateMode,
 }
 
 impl StatefulSetController {
     pub(crate) fn new(options: &Options) -> StatefulSetController {
         let updates = if options.stateful_set_max_unavailable {
-            rolling::Pace::UpToMaxUnavailable
+            rolling::UpdateMode::UpToMaxUnavailable
         } else {
-            rolling::Pace::OneByOne
+            rolling::UpdateMode::OneByOne
         };
         StatefulSetController { updates }
     }
@@ -174,7 +174,12 @@ fn is_running_and_ready(pod: &CachedPod) -> bool {
 }
 
 /// Plans the next writes of one StatefulSet.
-fn plan(cache: &ClusterCache, key: &Key, context: Context<'_>, updates: rolling::Pace) -> Plan {
+fn plan(
+    cache: &ClusterCache,
+    key: &Key,
+    context: Context<'_>,
+    updates: rolling::UpdateMode,
+) -> Plan {
     let Some(set) = cache.stateful_sets.get(key) else { return Plan::nothing("it does not exist") };
     let Some(spec) = set.spec.as_ref() else { return Plan::nothing("it has no spec") };
     let mut plan = Plan::default();

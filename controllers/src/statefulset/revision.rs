@@ -94,7 +94,7 @@ impl<'a> Rollout<'a> {
             && ordinals.all(|at| observed.pods.get(&at).is_some_and(|pod| is_updated(pod)));
         let revision = revisions.find(&self.update).filter(|one| !was_rolled_out(one))?;
         let metadata = json!({ "annotations": { ROLLED_OUT: "true" } });
-        (is_complete && observed.is_ordered()).then(|| Action::patch_object(revision, &metadata))
+        is_complete.then(|| Action::patch_object(revision, &metadata))
     }
 
     /// Revision and template of a pod that is created now.

@@ -14,15 +14,20 @@ use crate::{
 
 /// The feature gate `MaxUnavailableStatefulSet` chooses this, for all StatefulSets.
 #[derive(Clone, Copy)]
-pub(super) enum Pace {
+pub(super) enum UpdateMode {
     OneByOne,
     UpToMaxUnavailable,
 }
 
-pub(super) fn plan(observed: &Observed<'_>, rollout: &Rollout<'_>, pace: Pace, plan: &mut Plan) {
-    match pace {
-        Pace::OneByOne => delete_next(observed, rollout, plan),
-        Pace::UpToMaxUnavailable => delete_several(observed, rollout, plan),
+pub(super) fn plan(
+    observed: &Observed<'_>,
+    rollout: &Rollout<'_>,
+    mode: UpdateMode,
+    plan: &mut Plan,
+) {
+    match mode {
+        UpdateMode::OneByOne => delete_next(observed, rollout, plan),
+        UpdateMode::UpToMaxUnavailable => delete_several(observed, rollout, plan),
     }
 }
 
@@ -54,7 +59,7 @@ fn delete_several(observed: &Observed<'_>, rollout: &Rollout<'_>, plan: &mut Pla
     let first_updated = observed.updated_ordinals().start.min(ordinals.end);
     let outdated = pods_in(first_updated..ordinals.end).rev();
     let outdated = outdated.filter(|pod| needs_replacement(pod, rollout));
-    // Only ordered sets mark the revisions that have worked, so the status has to tell.
+    // Release 0.3.0 marked only the revisions of ordered sets as working, so the status counts too.
     let is_unproven =
         |pod: &CachedPod| rollout.has_failed(pod) && revision::from_pod(pod) != rollout.current;
     let (failed, others): (Vec<_>, Vec<_>) =

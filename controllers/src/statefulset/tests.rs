@@ -7,7 +7,7 @@ mod updates;
 use expect_test::{Expect, expect};
 use kontiki_json::{Value, json};
 
-use super::{plan, rolling::Pace};
+use super::{plan, rolling::UpdateMode};
 use crate::{
     action::Plan,
     cluster_cache::{Key, Kind},
@@ -17,7 +17,7 @@ use crate::{
 /// A fake API server with the StatefulSet `web`, and a kubelet.
 struct Cluster {
     fake: Fake,
-    updates: Pace,
+    updates: UpdateMode,
 }
 
 impl Cluster {
@@ -31,7 +31,7 @@ impl Cluster {
             "updateStrategy": {"type": "RollingUpdate", "rollingUpdate": {"partition": 0}},
         });
         let fake = Fake::new(&format!("StatefulSet web {}", json!({ "spec": base })));
-        let mut cluster = Cluster { fake, updates: Pace::OneByOne };
+        let mut cluster = Cluster { fake, updates: UpdateMode::OneByOne };
         cluster.edit(spec);
         cluster
     }

@@ -3,7 +3,7 @@
 use expect_test::expect;
 use kontiki_json::json;
 
-use super::{Cluster, Pace, template};
+use super::{Cluster, UpdateMode, template};
 use crate::cluster_cache::Kind;
 
 #[test]
@@ -164,24 +164,24 @@ fn undo_uses_the_former_revision_and_old_ones_are_deleted() {
 #[test]
 fn max_unavailable_counts_only_with_its_gate() {
     // A row has the field, the partition, an unready pod, and the ordinals that are deleted first.
-    for (pace, allowed, partition, unready, expected) in [
-        (Pace::OneByOne, json!(3), 0, None, "5"),
-        (Pace::UpToMaxUnavailable, json!(3), 0, None, "543"),
-        (Pace::UpToMaxUnavailable, json!(null), 0, None, "5"),
-        (Pace::UpToMaxUnavailable, json!("45%"), 0, None, "54"),
-        (Pace::UpToMaxUnavailable, json!("1%"), 0, None, "5"),
-        (Pace::UpToMaxUnavailable, json!(3), 4, None, "54"),
-        (Pace::UpToMaxUnavailable, json!(3), 9, None, ""),
-        (Pace::UpToMaxUnavailable, json!(3), 2, Some("web-0"), "54"),
-        (Pace::UpToMaxUnavailable, json!(1), 2, Some("web-0"), ""),
-        (Pace::UpToMaxUnavailable, json!(1), 0, Some("web-0"), ""),
+    for (mode, allowed, partition, unready, expected) in [
+        (UpdateMode::OneByOne, json!(3), 0, None, "5"),
+        (UpdateMode::UpToMaxUnavailable, json!(3), 0, None, "543"),
+        (UpdateMode::UpToMaxUnavailable, json!(null), 0, None, "5"),
+        (UpdateMode::UpToMaxUnavailable, json!("45%"), 0, None, "54"),
+        (UpdateMode::UpToMaxUnavailable, json!("1%"), 0, None, "5"),
+        (UpdateMode::UpToMaxUnavailable, json!(3), 4, None, "54"),
+        (UpdateMode::UpToMaxUnavailable, json!(3), 9, None, ""),
+        (UpdateMode::UpToMaxUnavailable, json!(3), 2, Some("web-0"), "54"),
+        (UpdateMode::UpToMaxUnavailable, json!(1), 2, Some("web-0"), ""),
+        (UpdateMode::UpToMaxUnavailable, json!(1), 0, Some("web-0"), ""),
     ] {
         let rolling = json!({"partition": partition, "maxUnavailable": allowed});
         let strategy = json!({"type": "RollingUpdate", "rollingUpdate": rolling});
         let spec =
             json!({"replicas": 6, "podManagementPolicy": "Parallel", "updateStrategy": strategy});
         let mut cluster = Cluster::ready(&spec);
-        cluster.updates = pace;
+        cluster.updates = mode;
         if let Some(name) = unready {
             cluster.set_pod(name, "Running", false);
         }
@@ -199,7 +199,7 @@ fn max_unavailable_counts_only_with_its_gate() {
 #[test]
 fn a_bad_template_is_rolled_back_although_its_pod_uses_up_max_unavailable() {
     let mut cluster = Cluster::ready(&json!({"podManagementPolicy": "Parallel"}));
-    cluster.updates = Pace::UpToMaxUnavailable;
+    cluster.updates = UpdateMode::UpToMaxUnavailable;
     cluster.edit(&json!({"template": template("bad")}));
     for _ in 0..2 {
         cluster.kubelet();
