@@ -139,7 +139,7 @@ impl Dialer {
             kubelets: TlsConnector::from(Arc::new(kubelets)),
             pods: TlsConnector::from(Arc::new(pods)),
             tunnels,
-            tasks: tasks.child_here(),
+            tasks: tasks.child_on_this_runtime(),
             generation: None,
         })
     }

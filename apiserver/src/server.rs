@@ -171,7 +171,7 @@ impl ApiServer {
 
     /// Makes this server slow its clients down also when only the leader is overloaded, and not for
     /// a disk or a machine that is merely slow.
-    pub fn share_overload(&self, store: &kontiki_raft::Store, tasks: &Tasks) {
+    pub fn start_judging_overload(&self, store: &kontiki_raft::Store, tasks: &Tasks) {
         self.state.overload.start(store, tasks);
     }
 

@@ -178,7 +178,7 @@ impl Running {
         base.clients.protect(&options.prefix);
         let api = ApiServer::on_backend(options, base.keys.backend(), &base.api_tasks)
             .context("cannot start the API server")?;
-        api.share_overload(&base.store, &base.api_tasks);
+        api.start_judging_overload(&base.store, &base.api_tasks);
         kontiki_routes::mount(
             &api,
             announce::PATH,

@@ -2,10 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, Weak},
 };
 
 use parking_lot::Mutex;
@@ -15,33 +12,25 @@ pub(super) const WAITING_MAX: usize = 2_000;
 /// A user with at most this many waiting requests does not flood the server.
 pub(super) const MODEST: usize = 32;
 
-/// The waiting requests of a user share one `T`.
+/// The waiting requests of a user share one `T`, which is forgotten when the last of them has left.
 pub(super) struct Places<T> {
     free: Semaphore,
-    by_user: Mutex<HashMap<String, Weak<User<T>>>>,
-}
-
-/// It is forgotten when the last of its requests has left.
-#[derive(Default)]
-struct User<T> {
-    shared: T,
-    has_flooded: AtomicBool,
+    by_user: Mutex<HashMap<String, Weak<T>>>,
 }
 
 pub(super) struct Place<'a, T> {
-    user: Arc<User<T>>,
+    user: Arc<T>,
     _permit: SemaphorePermit<'a>,
 }
 
 impl<T> Place<'_, T> {
     pub(super) fn of_user(&self) -> &T {
-        &self.user.shared
+        &self.user
     }
 
-    /// A flood lasts until none of the user's requests waits. Otherwise its last [`MODEST`] ones
-    /// would keep a slow cluster overloaded long after its end.
-    pub(super) fn is_part_of_flood(&self) -> bool {
-        self.user.has_flooded.load(Relaxed)
+    /// Returns how many places the user has, this one included.
+    pub(super) fn taken_by_user(&self) -> usize {
+        Arc::strong_count(&self.user)
     }
 }
 
@@ -53,14 +42,11 @@ impl<T: Default> Places<T> {
     /// Returns `None` if there is no place. A flood gets half of those that others have left.
     pub(super) fn take(&self, user: &str) -> Option<Place<'_, T>> {
         let permit = self.free.try_acquire().ok()?;
-        let user = self.user(user);
-        let waiting = Arc::strong_count(&user);
-        user.has_flooded.fetch_or(waiting > MODEST, Relaxed);
-        let place = Place { user, _permit: permit };
-        (waiting <= self.free.available_permits().max(MODEST)).then_some(place)
+        let place = Place { user: self.user(user), _permit: permit };
+        (place.taken_by_user() <= self.free.available_permits().max(MODEST)).then_some(place)
     }
 
-    fn user(&self, user: &str) -> Arc<User<T>> {
+    fn user(&self, user: &str) -> Arc<T> {
         let mut by_user = self.by_user.lock();
         by_user.get(user).and_then(Weak::upgrade).unwrap_or_else(|| {
             by_user.retain(|_, shared| shared.strong_count() > 0);

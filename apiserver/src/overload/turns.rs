@@ -1,14 +1,15 @@
 //! Shares the accepted changes of pods equally among users.
 
-use std::{
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
-    time::Duration,
-};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use super::{BUSY, RECHECK, pace::Pace, places::Places};
+use super::{
+    BUSY, RECHECK,
+    pace::Pace,
+    places::{MODEST, Places},
+};
 use crate::running_clock::RunningClock;
 
 /// A busy server refuses the requests of a flood after this time, so that little is left when it ends.
@@ -25,8 +26,36 @@ type Queue = tokio::sync::Mutex<()>;
 #[derive(Default)]
 struct Line {
     queue: Queue,
-    /// A burst outlasts a short stall, but a dip of the delay does not save a lasting flood.
-    has_refused: AtomicBool,
+    conduct: Mutex<Conduct>,
+}
+
+/// It only gets worse, until none of the user's requests waits. Otherwise the last [`MODEST`] requests
+/// of a flood would keep a slow cluster overloaded long after its end.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Conduct {
+    #[default]
+    Modest,
+    /// Its requests are kept unless the cluster is busy, so that a burst outlasts a short stall.
+    Floods,
+    /// Its requests are refused also during a dip of the delay.
+    FloodsBusyCluster,
+}
+
+impl Line {
+    fn count_waiting(&self, waiting: usize) {
+        let mut conduct = self.conduct.lock();
+        if *conduct == Conduct::Modest && waiting > MODEST {
+            *conduct = Conduct::Floods;
+        }
+    }
+
+    fn refuses_at(&self, delay: Duration) -> bool {
+        let mut conduct = self.conduct.lock();
+        if *conduct == Conduct::Floods && delay >= BUSY {
+            *conduct = Conduct::FloodsBusyCluster;
+        }
+        *conduct == Conduct::FloodsBusyCluster
+    }
 }
 
 pub(super) struct Turns {
@@ -66,8 +95,9 @@ impl Turns {
         delay: impl Fn() -> Duration,
     ) -> Result<bool, E> {
         let Some(place) = self.places.take(user) else { return Ok(false) };
-        body.await?;
         let line = place.of_user();
+        line.count_waiting(place.taken_by_user());
+        body.await?;
         let turn = async {
             let _first_of_user = line.queue.lock().await;
             let _first_of_all = self.firsts.lock().await;
@@ -77,11 +107,9 @@ impl Turns {
         };
         let floods = async {
             sleep(FLOOD_WAIT_MAX).await;
-            while !(place.is_part_of_flood() && (line.has_refused.load(Relaxed) || delay() >= BUSY))
-            {
+            while !line.refuses_at(delay()) {
                 sleep(RECHECK).await;
             }
-            line.has_refused.store(true, Relaxed);
         };
         tokio::select! { biased;
             () = turn => Ok(true),

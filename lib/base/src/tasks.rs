@@ -182,7 +182,7 @@ impl Tasks {
     }
 
     /// A [child](Tasks::child) whose tasks stay on the caller's runtime, whoever spawns them.
-    pub fn child_here(&self) -> Tasks {
+    pub fn child_on_this_runtime(&self) -> Tasks {
         self.child_on(Arc::new(Handle::current()))
     }
 

@@ -43,7 +43,7 @@ impl Announcements {
             store: store.clone(),
             nodes: Arc::default(),
             waiting_since: Arc::default(),
-            requests: tasks.child_here(),
+            requests: tasks.child_on_this_runtime(),
         };
         let serving = this.clone();
         agents.serve(CHANNEL, move |channel| serving.clone().serve(channel));

@@ -25,7 +25,7 @@ pub fn serve(api: &ApiServer, tasks: &Tasks) {
     let server = Server::new(Cached { caches: api.caches(), nodes: Mutex::default() });
     let taking = server.clone();
     api.agents().serve(REPORT_CHANNEL, move |channel| taking.clone().take_reports(channel));
-    let tasks = tasks.child_here();
+    let tasks = tasks.child_on_this_runtime();
     api.agents().serve(CHANNEL, move |channel| {
         // A request may list all Nodes, which must not hold up the thread of the tunnels.
         let end = tasks.shutdown().child_token();
