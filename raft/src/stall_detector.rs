@@ -8,6 +8,8 @@
 //! follower disables elections until the leader has been silent for as many leases as the factor
 //! says. A broken connection is no silence: after one, members campaign as early as ever.
 
+mod grace;
+
 use std::{
     sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     time::Duration,
@@ -15,6 +17,8 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use self::grace::Grace;
 
 /// The longest time for which a constantly stalled member holds elections back, in leader leases.
 const HELD_BACK_LEASES_MAX: u32 = 6;
@@ -33,21 +37,36 @@ pub(crate) struct StallDetector {
     leader_heard: AtomicU64,
     /// The duration and the end of each recent stall.
     stalls: Mutex<Vec<(Duration, Instant)>>,
+    grace: Mutex<Grace>,
 }
 
-impl Default for StallDetector {
-    fn default() -> StallDetector {
+impl StallDetector {
+    pub(crate) fn new(lease: Duration) -> StallDetector {
         StallDetector {
             stalled: AtomicBool::new(false),
             timeout_factor: AtomicU32::new(1),
             start: Instant::now(),
             leader_heard: AtomicU64::new(0),
             stalls: Mutex::default(),
+            grace: Mutex::new(Grace::new(lease)),
         }
     }
-}
 
-impl StallDetector {
+    /// Records that this member runs, and that it will say so again after `interval`.
+    pub(crate) fn tick(&self, now: Instant, interval: Duration) {
+        self.grace.lock().tick(now, interval);
+    }
+
+    /// Records that the leader is gone, and not only paused.
+    pub(crate) fn lost_leader(&self) {
+        self.grace.lock().lost_leader();
+    }
+
+    /// Whether a pause of this member may be the only reason why it misses its leader.
+    pub(crate) fn gives_leader_grace(&self) -> bool {
+        self.grace.lock().lasts(Instant::now())
+    }
+
     /// Whether this member was stalled just now, so that heartbeats of the leader may be unread.
     pub(crate) fn is_stalled(&self) -> bool {
         self.stalled.load(Ordering::Relaxed)
@@ -83,6 +102,7 @@ impl StallDetector {
     pub(crate) fn heard_leader(&self) {
         let millis = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX);
         self.leader_heard.store(millis, Ordering::Relaxed);
+        self.grace.lock().heard_leader();
     }
 
     /// How long no leader has been heard.
@@ -165,7 +185,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_short_stall_does_not_hide_a_long_one() {
-        let stalls = StallDetector::default();
+        let stalls = StallDetector::new(LEASE);
         for (millis, expected) in [(1_400, 1_400), (1_000, 1_400), (400, 1_000), (400, 400)] {
             stalls.record_stall(Duration::from_millis(millis));
             assert_eq!(stalls.recent_stall().as_millis(), expected);

@@ -66,6 +66,9 @@ pub(super) async fn run(
                     }
                 }
             }
+            if member.stall_detector.gives_leader_grace() && is_gone(&member, lost).await {
+                member.stall_detector.lost_leader();
+            }
             if member.stall_detector.is_stalled() || member.log.is_election_under_way() {
                 continue;
             }
@@ -77,4 +80,10 @@ pub(super) async fn run(
         // All connections of a member break together.
         while reports.try_recv().is_ok() {}
     }
+}
+
+/// A pause may also break a connection, by outlasting the timeout of a ping. But then the leader's
+/// kernel still accepts a new one.
+async fn is_gone(member: &ServiceContext, leader: MemberId) -> bool {
+    matches!(timeout(ATTEMPT_EVERY, member.peers.hello(leader)).await, Ok(Err(_)))
 }

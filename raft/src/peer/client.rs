@@ -323,6 +323,11 @@ impl RaftNetworkV2<C> for Connection {
         request: VoteRequest<C>,
         option: RPCOption,
     ) -> Result<VoteResponse<C>, RPCError<C>> {
+        // Disabling elections would come too late: openraft's timer fires as soon as a pause ends.
+        // The refusal has the lowest vote, from which the candidate learns nothing.
+        if self.peers.stall_detector().gives_leader_grace() {
+            return Ok(VoteResponse::new(Vote::new(0, 0), None, false));
+        }
         self.call(Method::PreVote, &request, &option).await
     }
 

@@ -32,6 +32,7 @@ use crate::{
     identity::MemberIdentity,
     metrics,
     raft_types::{MemberNode, TypeConfig},
+    stall_detector::StallDetector,
     types::{LeaseStatus, MemberId},
 };
 
@@ -57,6 +58,7 @@ struct Inner {
     addresses: AddressBook,
     routes: Routes,
     acknowledgements: Acknowledgements,
+    stall_detector: Arc<StallDetector>,
     /// Members of a newer generation of the cluster, each with the time until which it is not
     /// called and the reason.
     newer_generations: Mutex<HashMap<MemberId, (Instant, String)>>,
@@ -82,6 +84,7 @@ impl Peers {
         own: MemberNode,
         snapshot_rate: u64,
         transport: Arc<dyn Transport>,
+        stall_detector: Arc<StallDetector>,
         tasks: &Tasks,
     ) -> Peers {
         Peers(Arc::new(Inner {
@@ -92,12 +95,17 @@ impl Peers {
             addresses: AddressBook::default(),
             routes: Routes::default(),
             acknowledgements: Acknowledgements::default(),
+            stall_detector,
             newer_generations: Mutex::default(),
             missed_heartbeats: Mutex::default(),
             streams: StreamRuntime { tasks: tasks.clone(), runtime: Handle::current() },
             proposals: ForwardStreams::default(),
             read_indexes: ForwardStreams::default(),
         }))
+    }
+
+    pub(super) fn stall_detector(&self) -> &StallDetector {
+        &self.0.stall_detector
     }
 
     /// Sets a member's address from the membership. Connections to the old address are dropped when

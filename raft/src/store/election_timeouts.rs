@@ -30,6 +30,7 @@ pub(super) async fn run(inner: Arc<Inner>, timing: Timing, shutdown: Cancellatio
             () = sleep(TICK) => {}
         }
         let now = Instant::now();
+        stalls.tick(now, TICK);
         let lag = now.duration_since(before).saturating_sub(TICK);
         metrics::store().tick_lag_seconds.observe(lag.as_secs_f64());
         if lag > lease {

@@ -8,13 +8,14 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::{
     sync::watch,
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
 use super::{Inner, Store};
 use crate::metrics;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+const STEP: Duration = Duration::from_millis(100);
 /// How long nothing is applied before a read is tried, and the least time that the read is given.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The number of checks that must find new entries while a call to the leader is unanswered. It is
@@ -59,11 +60,22 @@ async fn until_silent(store: &Store, limit: Duration) {
             if since.elapsed() < SILENCE_MAX {
                 continue;
             }
-            if timeout(limit, until_readable(store)).await.is_err() && applied() == index {
+            let is_readable = tokio::select! { biased;
+                () = until_readable(store) => true,
+                () = run_for(limit) => false,
+            };
+            if !is_readable && applied() == index {
                 return;
             }
         }
         (index, since) = (applied(), Instant::now());
+    }
+}
+
+/// Sleeps in steps, so that a pause of this member, in which no read can succeed, counts as only one.
+async fn run_for(span: Duration) {
+    for _ in 0..span.as_millis().div_ceil(STEP.as_millis()) {
+        sleep(STEP).await;
     }
 }
 

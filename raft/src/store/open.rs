@@ -226,8 +226,15 @@ async fn start(
         version: options.tuning.level,
     };
     let transport = environment.transport(&options)?;
-    let peers =
-        Peers::new(identity.clone(), node.clone(), options.tuning.snapshot_rate, transport, &tasks);
+    let stall_detector = Arc::new(StallDetector::new(options.timing.election_max));
+    let peers = Peers::new(
+        identity.clone(),
+        node.clone(),
+        options.tuning.snapshot_rate,
+        transport,
+        stall_detector.clone(),
+        &tasks,
+    );
     if log.read_meta(FORGOTTEN)?.is_some() {
         peers.acknowledgements().exclude(member);
     }
@@ -247,7 +254,7 @@ async fn start(
         leadership: watch::Sender::default(),
         fence: watch::Sender::new(None),
         isolated: watch::Sender::default(),
-        stall_detector: Arc::new(StallDetector::default()),
+        stall_detector,
         membership: tokio::sync::Mutex::default(),
         read_indexes,
         batching,

@@ -85,6 +85,56 @@ async fn paused_leader_serves_no_stale_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_pause_of_all_members_keeps_the_leader() {
+    let lab = Lab::new();
+    let mut members = three(&lab).await;
+    // Each pause ends early in a span in which openraft withholds heartbeats. On a busy machine a
+    // leader may also be replaced for good reasons, but not after most pauses.
+    let mut kept = 0;
+    for _ in 0..5 {
+        leader_first(&mut members).await;
+        members[0].must("put a before").await;
+        let term = members[0].number("term").await;
+        members.iter().for_each(|member| member.signal(Signal::STOP));
+        tokio::time::sleep(Duration::from_millis(1_500)).await;
+        members.iter().for_each(|member| member.signal(Signal::CONT));
+        members[1].must("put a after").await;
+        kept += usize::from(members[1].number("term").await == term);
+    }
+    assert!(kept >= 3, "the leader has outlasted {kept} of 5 pauses");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_pauses_in_a_row_cost_no_member_its_quorum() {
+    let lab = Lab::new();
+    let members = three(&lab).await;
+    members[0].must("put a before").await;
+    for _ in 0..2 {
+        members.iter().for_each(|member| member.signal(Signal::STOP));
+        tokio::time::sleep(Duration::from_millis(3_900)).await;
+        members.iter().for_each(|member| member.signal(Signal::CONT));
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    for member in &members {
+        assert_eq!(member.must("get a").await, "before 1");
+        assert!(!member.said().contains("reaches no quorum"), "{}", member.said());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_does_not_return_from_a_pause_of_all_members_is_replaced() {
+    let lab = Lab::new();
+    let mut members = three(&lab).await;
+    leader_first(&mut members).await;
+    members.iter().for_each(|member| member.signal(Signal::STOP));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    members[1..].iter().for_each(|member| member.signal(Signal::CONT));
+    leader_first(&mut members[1..]).await;
+    members[1].must("put a after").await;
+    assert_eq!(members[2].must("get a").await, "after 1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn paused_leaders_lose_and_repeat_no_write() {
     let lab = Lab::new();
     let mut members = three(&lab).await;
