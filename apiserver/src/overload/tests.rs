@@ -40,6 +40,10 @@ fn only_what_begins_a_pod_or_is_dispensable_gives_way() {
         (&admin, "DELETE", "/api/v1/namespaces/a/pods/b", Some(Work::PodChange)),
         (&admin, "POST", "/api/v1/namespaces/a/pods/b/eviction", Some(Work::PodChange)),
         (&admin, "POST", "/apis/batch/v1/namespaces/a/jobs", Some(Work::PodChange)),
+        (&admin, "PATCH", "/apis/batch/v1/namespaces/a/jobs/new", Some(Work::PodChange)),
+        (&admin, "PATCH", "/api/v1/namespaces/a/pods/new", Some(Work::PodChange)),
+        (&admin, "PATCH", "/api/v1/namespaces/a/pods/b", None),
+        (&admin, "PATCH", "/api/v1/namespaces/a/configmaps/new", None),
         (&admin, "DELETE", "/apis/batch/v1/namespaces/a/jobs/b", None),
         (&admin, "PATCH", "/apis/apps/v1/namespaces/a/deployments/b/scale", None),
         (&admin, "POST", "/api/v1/namespaces/a/pods/b/exec", None),
@@ -50,7 +54,8 @@ fn only_what_begins_a_pod_or_is_dispensable_gives_way() {
         (&scheduler, "DELETE", "/api/v1/namespaces/a/pods/b", Some(Work::OfComponent)),
     ] {
         let info = RequestInfo::parse(&method.parse().unwrap(), path, &Query::default());
-        assert_eq!(Work::of(user, &info), expected, "{} {method} {path}", user.name);
+        let work = Work::of(user, &info, || info.name == "new");
+        assert_eq!(work, expected, "{} {method} {path}", user.name);
     }
 }
 

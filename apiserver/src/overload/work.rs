@@ -31,7 +31,11 @@ pub(crate) enum Work {
 
 impl Work {
     /// Returns `None` for a request that is neither counted nor held.
-    pub(crate) fn of(user: &UserInfo, info: &RequestInfo) -> Option<Work> {
+    pub(crate) fn of(
+        user: &UserInfo,
+        info: &RequestInfo,
+        patch_creates: impl FnOnce() -> bool,
+    ) -> Option<Work> {
         if !info.is_resource || info.is_long_running() {
             return None;
         }
@@ -45,6 +49,9 @@ impl Work {
             _ if user.node_name().is_some() => Some(Work::OfNode),
             ("create" | "delete", "", "pods", "" | "eviction")
             | ("create", "batch", "jobs", "") => Some(Work::PodChange),
+            ("patch", "", "pods", "") | ("patch", "batch", "jobs", "") => {
+                patch_creates().then_some(Work::PodChange)
+            }
             _ => None,
         }
     }

@@ -8,6 +8,7 @@ use kontiki_access::authz::Attributes;
 use super::{Flow, StageFuture, observe};
 use crate::{
     metrics::sli, overload::work::Work, request_context::RequestContext, server_state::ServerState,
+    verbs::apply,
 };
 
 /// Bodies up to this size are received before the wait. Unread ones use up the window of their HTTP/2
@@ -18,9 +19,7 @@ pub(super) fn run<'a>(
     state: &'a Arc<ServerState>,
     context: &'a mut RequestContext,
 ) -> StageFuture<'a> {
-    let work = Work::of(&context.user, &context.info).filter(|_| state.flow_control.is_some());
-    let held = work.filter(|work| !state.overload.enter(*work, &context.seat));
-    let Some(work) = held.filter(|_| may_take_effect(state, context)) else {
+    let Some(work) = work_to_hold(state, context) else {
         return async { Ok(Flow::Continue) }.boxed();
     };
     async move {
@@ -36,10 +35,25 @@ pub(super) fn run<'a>(
     .boxed()
 }
 
+fn work_to_hold(state: &ServerState, context: &RequestContext) -> Option<Work> {
+    state.flow_control.as_ref()?;
+    let info = &context.info;
+    let is_missing =
+        || state.caches.get(&info.group, &info.resource, &info.namespace, &info.name).is_none();
+    let work = Work::of(&context.user, info, || apply::is_apply(context) && is_missing())?;
+    let enters = || state.overload.enter(work, &context.seat);
+    let is_held = match work {
+        // Each change that enters counts towards the rate from which pacing begins.
+        Work::PodChange => may_take_effect(state, context) && !enters(),
+        _ => !enters() && may_take_effect(state, context),
+    };
+    is_held.then_some(work)
+}
+
 /// Returns `false` for a request that visibly changes nothing, and so needs no turn.
 fn may_take_effect(state: &ServerState, context: &RequestContext) -> bool {
     // The options of a deletion are those in its body.
-    let is_dry_run = context.info.verb == "create" && context.query.non_empty("dryRun").is_some();
+    let is_dry_run = context.info.verb != "delete" && context.query.non_empty("dryRun").is_some();
     let attributes = Attributes::from_request(&context.user, &context.info);
     !is_dry_run && state.authorizer.allows_locally(&attributes, &*state.caches) != Some(false)
 }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::join_all};
-use http::Request;
+use http::{Method, Request};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use kontiki_apiserver::ApiServer;
@@ -34,6 +34,16 @@ async fn start() -> (Cluster, Arc<FaultyStore>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_deletions_is_refused_while_controllers_wait_for_the_store() {
+    flood_is_refused(Method::DELETE, "application/json", 404).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flood_of_new_pods_is_refused_also_as_server_side_apply() {
+    flood_is_refused(Method::PATCH, "application/apply-patch+yaml", 400).await;
+}
+
+/// Floods a missing pod with requests. Those that get a turn end with `served_code`.
+async fn flood_is_refused(method: Method, media_type: &str, served_code: u16) {
     let (cluster, store) = start().await;
     let admin = cluster.admin();
     let controller = cluster.component("system:kube-controller-manager");
@@ -41,17 +51,19 @@ async fn a_flood_of_deletions_is_refused_while_controllers_wait_for_the_store() 
     store.holds_config_maps.send_replace(true);
     let objects = Vec::from_iter((0..20).map(|number| config_map(&format!("own-{number}"))));
     let own_work = join_all(objects.iter().map(|object| controller.create(CONFIG_MAPS, object)));
+    let pod = "/api/v1/namespaces/default/pods/none?fieldManager=test";
+    let request = || admin.call(method.clone(), pod, media_type, "{}");
     let flooding = async {
         for _ in 0..4 {
             sleep(Duration::from_millis(600)).await;
-            assert_eq!(admin.delete("/api/v1/namespaces/default/pods/none").await.code, 404);
+            assert_eq!(request().await.code, served_code);
         }
-        let deletion = async |_| {
-            let response = admin.delete("/api/v1/namespaces/default/pods/none").await;
+        let refusal = async |_| {
+            let response = request().await;
             if response.code == 429 { Ok(response) } else { Err(response.code) }
         };
-        let deletions = (0..100).map(|number| deletion(number).boxed_local());
-        let (refused, _) = futures::future::select_ok(deletions).await.unwrap();
+        let refusals = (0..100).map(|number| refusal(number).boxed_local());
+        let (refused, _) = futures::future::select_ok(refusals).await.unwrap();
         assert!(refused.refusal().contains("the cluster is overloaded"));
         assert_eq!(admin.get(CONFIG_MAPS).await.ok()["items"], json!([]));
         store.holds_config_maps.send_replace(false);
