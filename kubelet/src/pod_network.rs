@@ -19,9 +19,9 @@ type AwaitServices = dyn Fn(&Pod) -> Prepared + Send + Sync;
 type HostPorts = Vec<(IpAddr, ContainerPort)>;
 type Forwarded = BoxFuture<'static, Result<(), String>>;
 type Forward = dyn Fn(HostPorts) -> Forwarded + Send + Sync;
-/// A future that yields a pod's endpoints once no node sends them new connections, and the time
-/// limit for that future.
-type Withdrawn = (BoxFuture<'static, Vec<SocketAddr>>, Duration);
+/// A future that yields a pod's endpoints once no node sends them new connections, or `None` when
+/// it gives up. The duration limits the wait for the connections that exist.
+type Withdrawn = (BoxFuture<'static, Option<Vec<SocketAddr>>>, Duration);
 type Withdraw = dyn Fn(&Arc<Pod>) -> Option<Withdrawn> + Send + Sync;
 
 /// Prepares the network for a pod's addresses, which the kubelet knows before the API does. The

@@ -3,7 +3,8 @@
 
 use std::net::SocketAddr;
 
-use kontiki_confirmation::{Agent, CHANNEL, REPORT_CHANNEL, Reporter, lifetime};
+use futures::FutureExt;
+use kontiki_confirmation::{Agent, CHANNEL, REPORT_CHANNEL, Reporter, lifetime, patience};
 use kontiki_feed::{Feed, Objects};
 use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_kubelet::PodNetwork;
@@ -31,6 +32,17 @@ pub(super) fn connect(
     if Mutation::SkipConfirmation.is_on() {
         return network;
     }
-    network
-        .with_withdrawal(move |pod| Some((agent.withdrawn(pod)?, lifetime(size.batch_interval()))))
+    let standings = heartbeats.standings();
+    network.with_withdrawal(move |pod| {
+        let withdrawn = agent.withdrawn(pod)?;
+        let wait_max = lifetime(size.batch_interval());
+        let patience = patience(standings.clone(), wait_max);
+        let confirmed = async move {
+            tokio::select! { biased;
+                endpoints = withdrawn => Some(endpoints),
+                () = patience => None,
+            }
+        };
+        Some((confirmed.boxed(), wait_max))
+    })
 }

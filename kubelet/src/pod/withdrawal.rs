@@ -67,12 +67,12 @@ pub(crate) fn begin(
     let name = pod.log_name();
     let deadline = started + limit(grace).min(wait_max);
     let wait = async move {
-        let result = match timeout_at(deadline, confirmed).await {
-            Ok(endpoints) => match timeout_at(deadline, closed(sandbox, endpoints)).await {
+        let result = match timeout_at(started + limit(grace), confirmed).await {
+            Ok(Some(endpoints)) => match timeout_at(deadline, closed(sandbox, endpoints)).await {
                 Ok(()) => "drained",
                 Err(_) => "connections_open",
             },
-            Err(_) => "unconfirmed",
+            Ok(None) | Err(_) => "unconfirmed",
         };
         WAIT_SECONDS.observe(&[result], started.elapsed());
         tracing::debug!(pod = name, result, took = ?started.elapsed(), "withdrew endpoints");

@@ -10,17 +10,19 @@
 //! report, such as one of release 0.3.0, gets a `Check` for each pod, and answers with `Free`.
 //!
 //! Messages travel on channels of the tunnels, and all state is in memory. There is no negative
-//! response: after any failure, the kubelet's timeout ends the wait.
+//! response: after any failure, the end of [`patience`] ends the wait.
 
 mod agent;
 mod ended;
 mod endpoints;
+mod patience;
 mod reporter;
 mod server;
 mod wire;
 
 pub use self::{
     agent::Agent,
+    patience::patience,
     reporter::Reporter,
     server::{Cluster, Server},
     wire::{CHANNEL, REPORT_CHANNEL, lifetime},
