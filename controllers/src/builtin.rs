@@ -2,11 +2,11 @@
 
 use crate::{
     Options, attachdetach, bootstrapsigner, certificates, clusterroleaggregation,
-    controller::Controller, cronjob, daemonset, deployment, devicetainteviction, disruption,
-    endpoints, endpointslice, ephemeralvolume, fencing, garbagecollector, horizontalpodautoscaler,
-    ingress, job, loadbalancer, namespace, nodeipam, nodelifecycle, persistentvolume, podgc,
-    protection, replicaset, resourceclaim, respread, serviceaccount, serviceaddresses, statefulset,
-    tokencleaner, ttlafterfinished, volumeexpansion,
+    controller::Controller, cronjob, daemonset, defaultclass, deployment, devicetainteviction,
+    disruption, endpoints, endpointslice, ephemeralvolume, fencing, garbagecollector,
+    horizontalpodautoscaler, ingress, job, loadbalancer, namespace, nodeipam, nodelifecycle,
+    persistentvolume, podgc, protection, replicaset, resourceclaim, respread, serviceaccount,
+    serviceaddresses, statefulset, tokencleaner, ttlafterfinished, volumeexpansion,
 };
 
 /// All controllers, in alphabetical order of their names.
@@ -19,6 +19,7 @@ pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
         Box::new(clusterroleaggregation::ClusterRoleAggregation),
         Box::new(cronjob::CronJobController::new()),
         Box::new(daemonset::DaemonSetController),
+        Box::new(defaultclass::DefaultClassController),
         Box::new(deployment::DeploymentController),
         Box::new(devicetainteviction::DeviceTaintEviction),
         Box::new(disruption::DisruptionController),

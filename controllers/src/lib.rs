@@ -25,6 +25,7 @@ pub mod controller;
 mod cronjob;
 mod custom_scale;
 mod daemonset;
+mod defaultclass;
 mod deployment;
 mod devicetainteviction;
 mod disruption;

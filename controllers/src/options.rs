@@ -153,6 +153,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("clusterrole-aggregation", "clusterrole-aggregation-controller"),
     ("cronjob", "cronjob-controller"),
     ("daemonset", "daemonset-controller"),
+    ("default-class", "default-class-controller"),
     ("deployment", "deployment-controller"),
     ("device-taint-eviction", "device-taint-eviction-controller"),
     ("disruption", "disruption-controller"),

@@ -35,6 +35,7 @@ const OF_THE_PRODUCT: &[Row] = &[
     ["acme-sha256", "Secret", "servers", "The hash of the certificate that Kontiki wrote. It replaces no other one.", "network/certificates.md"],
     ["certificates", "Node", "its agent", "The agent's report on its certificates, which a rotation waits for.", "operate/rotation.md"],
     ["connected-networks", "Node", "the node", "The networks whose hosts the node reaches without a gateway.", "network/pod-network.md"],
+    ["default-yielded", "StorageClass, IngressClass", "servers", "The built-in class has left the default to a newer one.", "workloads/volumes.md"],
     ["displaced-from", "Pod", "servers", "The lost node to which the pod may move.", "failures/failover.md"],
     ["dropped-routes", "Node", "the node", "The neighbours to which routes do not carry packets of pods. Remove it to try routes again.", "network/pod-network.md"],
     ["fenced-claims", "Node", "servers", "The claims of the node's fenced pods, whose volumes are detached early.", "failures/fencing.md"],
