@@ -28,5 +28,5 @@ pub use kontiki_kubelet_images as images;
 pub use kontiki_kubelet_runtime as runtime;
 pub use kontiki_kubelet_volumes as volumes;
 pub use options::Options;
-pub use pod_network::PodNetwork;
+pub use pod_network::{PodNetwork, Withdrawn};
 pub use service::{Error, Service};

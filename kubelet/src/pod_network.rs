@@ -4,7 +4,6 @@ use std::{
     fmt,
     net::{IpAddr, SocketAddr},
     sync::Arc,
-    time::Duration,
 };
 
 use futures::future::BoxFuture;
@@ -19,10 +18,15 @@ type AwaitServices = dyn Fn(&Pod) -> Prepared + Send + Sync;
 type HostPorts = Vec<(IpAddr, ContainerPort)>;
 type Forwarded = BoxFuture<'static, Result<(), String>>;
 type Forward = dyn Fn(HostPorts) -> Forwarded + Send + Sync;
-/// A future that yields a pod's endpoints once no node sends them new connections, or `None` when
-/// it gives up. The duration limits the wait for the connections that exist.
-type Withdrawn = (BoxFuture<'static, Option<Vec<SocketAddr>>>, Duration);
 type Withdraw = dyn Fn(&Arc<Pod>) -> Option<Withdrawn> + Send + Sync;
+
+/// What the stop signal of a pod behind a Service waits for.
+pub struct Withdrawn {
+    /// Yields the pod's endpoints once no node sends them new connections.
+    pub confirmed: BoxFuture<'static, Vec<SocketAddr>>,
+    /// Ends the wait, both for the confirmation and for the connections that exist.
+    pub patience: BoxFuture<'static, ()>,
+}
 
 /// Prepares the network for a pod's addresses, which the kubelet knows before the API does. The
 /// default prepares nothing, and leaves host ports to CNI.
@@ -59,8 +63,8 @@ impl PodNetwork {
         PodNetwork { forward: Some(Arc::new(forward)), ..self }
     }
 
-    /// Sets the callback for pods that leave their Services. If it returns a future, the stop
-    /// signal is delayed until that future completes or times out.
+    /// Sets the callback for pods that leave their Services. It returns `None` for a pod
+    /// whose stop signal need not wait.
     pub fn with_withdrawal(
         self,
         withdraw: impl Fn(&Arc<Pod>) -> Option<Withdrawn> + Send + Sync + 'static,

@@ -7,7 +7,7 @@ use futures::FutureExt;
 use kontiki_confirmation::{Agent, CHANNEL, REPORT_CHANNEL, Reporter, lifetime, patience};
 use kontiki_feed::{Feed, Objects};
 use kontiki_heartbeat::agent::Heartbeats;
-use kontiki_kubelet::PodNetwork;
+use kontiki_kubelet::{PodNetwork, Withdrawn};
 use kontiki_raft::mutations::Mutation;
 use kontiki_tunnel::Channels;
 
@@ -34,15 +34,8 @@ pub(super) fn connect(
     }
     let standings = heartbeats.standings();
     network.with_withdrawal(move |pod| {
-        let withdrawn = agent.withdrawn(pod)?;
-        let wait_max = lifetime(size.batch_interval());
-        let patience = patience(standings.clone(), wait_max);
-        let confirmed = async move {
-            tokio::select! { biased;
-                endpoints = withdrawn => Some(endpoints),
-                () = patience => None,
-            }
-        };
-        Some((confirmed.boxed(), wait_max))
+        let confirmed = agent.withdrawn(pod)?;
+        let patience = patience(standings.clone(), lifetime(size.batch_interval())).boxed();
+        Some(Withdrawn { confirmed, patience })
     })
 }

@@ -3,7 +3,7 @@
 
 mod connections;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use futures::{
     FutureExt,
@@ -16,12 +16,13 @@ use kontiki_kubelet_core::{metrics::Histogram, spec::PodExt};
 use tokio::{
     sync::Semaphore,
     task::spawn_blocking,
-    time::{Instant, sleep, timeout_at},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
     node::context::Context,
     pod::{observed::PodRuntimeStatus, worker_state::WorkerState},
+    pod_network::Withdrawn,
     resources::hierarchy::container_cgroup,
 };
 
@@ -36,7 +37,7 @@ static WAIT_SECONDS: Histogram = Histogram::new(
     "Time that the stop signal of a pod behind a Service was held back.",
     &["result"],
 )
-.with_buckets(&[0.05, 0.1, 0.25, 0.5, 1.0, 1.5, 2.5]);
+.with_buckets(&[0.05, 0.1, 0.25, 0.5, 1.0, 1.5, 2.5, 5.0, 10.0]);
 
 /// The future that waits for one pod's withdrawal. All containers of the pod share it.
 pub type Withdrawal = Shared<BoxFuture<'static, ()>>;
@@ -62,22 +63,32 @@ pub(crate) fn begin(
 ) -> Option<Withdrawal> {
     let sandbox = container_cgroup(&context.cgroups().pod(pod), &runtime.ready_sandbox()?.id);
     let published = if pod.is_static() { context.cache.mirror(pod)? } else { pod.clone() };
-    let (confirmed, wait_max) = context.options.pod_network.withdrawn(&published)?;
+    let withdrawn = context.options.pod_network.withdrawn(&published)?;
     let started = Instant::now();
     let name = pod.log_name();
-    let deadline = started + limit(grace).min(wait_max);
     let wait = async move {
-        let result = match timeout_at(started + limit(grace), confirmed).await {
-            Ok(Some(endpoints)) => match timeout_at(deadline, closed(sandbox, endpoints)).await {
-                Ok(()) => "drained",
-                Err(_) => "connections_open",
-            },
-            Ok(None) | Err(_) => "unconfirmed",
-        };
+        let result = outcome(withdrawn, limit(grace), |endpoints| closed(sandbox, endpoints)).await;
         WAIT_SECONDS.observe(&[result], started.elapsed());
         tracing::debug!(pod = name, result, took = ?started.elapsed(), "withdrew endpoints");
     };
     Some(wait.boxed().shared())
+}
+
+/// Waits for the confirmation and then for `closed`, and returns the label of how far that got.
+async fn outcome<Closed: Future<Output = ()>>(
+    withdrawn: Withdrawn,
+    limit: Duration,
+    closed: impl FnOnce(Vec<SocketAddr>) -> Closed,
+) -> &'static str {
+    let mut end = pin!(timeout(limit, withdrawn.patience));
+    let endpoints = tokio::select! { biased;
+        endpoints = withdrawn.confirmed => endpoints,
+        _ = &mut end => return "unconfirmed",
+    };
+    tokio::select! { biased;
+        () = closed(endpoints) => "drained",
+        _ = end => "connections_open",
+    }
 }
 
 /// Waits until the sandbox in a cgroup has no TCP connection at the endpoints.
@@ -97,6 +108,32 @@ async fn closed(cgroup: String, endpoints: Vec<SocketAddr>) {
         });
         if !are_open.await.unwrap_or(false) {
             return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_confirmation_leaves_time_for_the_connections() {
+        // The times are seconds. The connections end one second after the confirmation.
+        for (confirmed, patience, limit, expected) in [
+            (3, 6, 15, ("drained", 4)),
+            (3, 2, 15, ("unconfirmed", 2)),
+            (3, 6, 1, ("unconfirmed", 1)),
+            (3, 3, 15, ("connections_open", 3)),
+            (3, 6, 3, ("connections_open", 3)),
+        ] {
+            let after = |seconds| sleep(Duration::from_secs(seconds));
+            let started = Instant::now();
+            let withdrawn = Withdrawn {
+                confirmed: after(confirmed).map(|()| Vec::new()).boxed(),
+                patience: after(patience).boxed(),
+            };
+            let result = outcome(withdrawn, Duration::from_secs(limit), |_| after(1)).await;
+            assert_eq!((result, started.elapsed().as_secs()), expected);
         }
     }
 }

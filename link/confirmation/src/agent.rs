@@ -115,16 +115,18 @@ impl Agent {
     /// Asks one server after the other, until any of them confirms.
     async fn ask(&self, ask: &Ask) {
         let (reply, mut confirmed) = mpsc::channel(1);
-        let mut asked: Vec<Link> = Vec::new();
+        let mut asked: Vec<(Link, Instant)> = Vec::new();
         loop {
+            // A pod with more patience outlasts the server's memory of its request.
+            asked.retain(|(_, at)| at.elapsed() < lifetime(self.size.batch_interval()));
             let mut links = self.links.lock().clone();
             // All nodes begin with the same server, so that it can batch their requests.
             links.sort_by(|left, right| left.0.cmp(&right.0));
-            links.retain(|(_, link)| !asked.iter().any(|known| known.same_channel(link)));
+            links.retain(|(_, link)| !asked.iter().any(|(known, _)| known.same_channel(link)));
             let mut latest_first = links.into_iter().rev().map(|(_, link)| link);
             let taken =
                 latest_first.find(|link| link.try_send((ask.clone(), reply.clone())).is_ok());
-            asked.extend(taken);
+            asked.extend(taken.map(|link| (link, Instant::now())));
             if timeout(NEXT_SERVER_AFTER + 2 * self.size.batch_interval(), confirmed.recv())
                 .await
                 .is_ok()

@@ -11,8 +11,9 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Nodes have left a server after this time, if a majority answers.
-const EXTENSION_MAX: Duration = Duration::from_secs(4);
+/// The longest wait in lifetimes. Two of them, which grow with the cluster as the heartbeats' interval
+/// does, are about what nodes need to leave a server.
+const LIFETIMES_MAX: u32 = 3;
 
 /// Returns when `lifetime` has passed since the call, or since a server was last found hanging.
 pub async fn patience(mut standings: watch::Receiver<Standings>, lifetime: Duration) {
@@ -28,7 +29,7 @@ pub async fn patience(mut standings: watch::Receiver<Standings>, lifetime: Durat
         }
         sleep(lifetime).await;
     };
-    let _ = timeout(lifetime + EXTENSION_MAX, calm).await;
+    let _ = timeout(lifetime * LIFETIMES_MAX, calm).await;
 }
 
 /// If all servers are late, no node moves, and this node may be the one that is cut off.

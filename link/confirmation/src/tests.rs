@@ -180,6 +180,17 @@ async fn another_server_is_asked_if_one_is_silent() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_server_is_asked_again_when_it_has_forgotten_the_request() {
+    let tasks = Tasks::new();
+    let server = Server::new(TwoNodes);
+    let own = agent(0);
+    tasks.spawn_infallible(TASK, own.clone().serve(connect(&server, "a", &tasks)));
+    tasks.spawn_infallible(TASK, agent(3_000).serve(connect(&server, "b", &tasks)));
+    let confirmed = timeout(2 * LIFETIME, own.withdrawn(&pod("web")).unwrap()).await;
+    assert_eq!(confirmed, Ok(vec![endpoint()]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_asks_only_about_its_own_pods_and_within_limits() {
     let foreign = SocketAddr::from(([10, 42, 1, 9], 8080));
     for (node, request, times, expected) in [
