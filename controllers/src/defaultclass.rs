@@ -75,16 +75,20 @@ fn move_mark<'a, T: Object>(
         (Some("true"), false, Some(rival)) => {
             let message = format!("This class is not the default while {} is.", rival.name());
             let note = EventNote::normal(own, "DefaultYielded", message);
-            (json!({mark: null, YIELDED: "true"}), note)
+            (json!({mark: null, YIELDED: "true"}), Some(note))
         }
         (None, true, None) => {
             let message = "This class is the default again, because no newer one is.";
             let note = EventNote::normal(own, "DefaultResumed", message);
-            (json!({mark: "true", YIELDED: null}), note)
+            (json!({mark: "true", YIELDED: null}), Some(note))
         }
+        // While the rival exists, the annotation keeps this controller from undoing the user's mark.
+        (Some("true"), true, Some(_)) => return None,
+        (Some(_), true, _) => (json!({YIELDED: null}), None),
         _ => return None,
     };
-    Some(Action::patch_object(own, &json!({ "annotations": annotations })).note(note))
+    let patch = Action::patch_object(own, &json!({ "annotations": annotations }));
+    Some(Action { on_success: note, ..patch })
 }
 
 fn annotation<'a, T: Object>(class: &'a T, name: &str) -> Option<&'a str> {

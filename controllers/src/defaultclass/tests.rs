@@ -53,6 +53,8 @@ fn a_mark_that_the_user_sets_after_the_yielding_stays() {
         assert_eq!(settle_storage(&mut fake), (json!(decision), vec![]));
         fake.remove(Kind::StorageClass, &Key::new("", "fast"));
         assert_eq!(settle_storage(&mut fake), (json!(decision), vec![]));
+        let local = fake.get(Kind::StorageClass, &Key::new("", "local")).unwrap();
+        assert_eq!(local["metadata"]["annotations"], json!({STORAGE_MARK: decision}));
     }
 }
 
