@@ -1,6 +1,6 @@
 //! What a server does while its store is behind, and with requests whose clients have gone.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::join_all};
 use http::{Method, Request};
@@ -13,8 +13,12 @@ use kontiki_base::{
     tls::{self, Roots},
 };
 use kontiki_json::json;
-use tokio::{net::TcpStream, time::sleep};
-use tokio_rustls::TlsConnector;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::sleep,
+};
+use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{
     fairness::allow,
@@ -78,13 +82,8 @@ async fn a_write_is_dropped_when_its_client_has_gone() {
     let (cluster, store) = start().await;
     cluster.admin().create(CONFIG_MAPS, &config_map("kept")).await.ok();
     let address = cluster.listen().await;
-    let request = CertificateRequest::client("admin", Some("system:masters"));
-    let identity = cluster.authority.issue(&request).unwrap();
-    let roots = Roots { pem: cluster.authority.certificate_pem.clone() };
-    let config = tls::client_config(&roots, Some(&identity), &[b"h2"]).unwrap();
-    let stream = TcpStream::connect(address).await.unwrap();
-    let stream = TlsConnector::from(Arc::new(config)).connect(address.ip().into(), stream).await;
-    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream.unwrap()));
+    let stream = connect(&cluster, address).await;
+    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.unwrap();
     cluster.tasks.spawn_infallible(TaskKind::logged("test connection"), connection.map(drop));
 
@@ -100,4 +99,57 @@ async fn a_write_is_dropped_when_its_client_has_gone() {
     cluster.admin().get(&format!("{CONFIG_MAPS}/kept")).await.ok();
     drop(sender);
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_outlasts_the_requests_that_were_cancelled_during_a_pause() {
+    const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
+    const SETTINGS: u8 = 4;
+    const GO_AWAY: u8 = 7;
+    /// The flags of a whole request, and `GET https://a/` in HPACK.
+    const WHOLE: u8 = 0b101;
+    const GET: &[u8] = b"\x82\x87\x84\x01\x01a";
+    const CANCEL: &[u8] = &[0, 0, 0, 8];
+    let frame = |kind: u8, flags: u8, id: u32, payload: &[u8]| {
+        let length = u8::try_from(payload.len()).unwrap();
+        [&[0, 0, length, kind, flags][..], &id.to_be_bytes(), payload].concat()
+    };
+    let last_id = 201;
+    let mut backlog = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    backlog.extend(frame(SETTINGS, 0, 0, &[]));
+    for id in (1..last_id).step_by(2) {
+        backlog.extend(frame(HEADERS, WHOLE, id, GET));
+        backlog.extend(frame(RESET, 0, id, CANCEL));
+    }
+    backlog.extend(frame(HEADERS, WHOLE, last_id, GET));
+
+    let cluster = Cluster::start().await;
+    let mut stream = connect(&cluster, cluster.listen().await).await;
+    stream.write_all(&backlog).await.unwrap();
+    stream.flush().await.unwrap();
+    loop {
+        let length_and_kind = stream.read_u32().await.unwrap();
+        let [.., kind] = length_and_kind.to_be_bytes();
+        let _flags = stream.read_u8().await.unwrap();
+        let id = stream.read_u32().await.unwrap();
+        assert_ne!(kind, GO_AWAY);
+        if (kind, id) == (HEADERS, last_id) {
+            break;
+        }
+        let length = (length_and_kind >> 8) as usize;
+        stream.read_exact(&mut vec![0; length]).await.unwrap();
+    }
+    drop(stream);
+    cluster.stop().await;
+}
+
+/// Opens an administrator's connection for HTTP/2.
+async fn connect(cluster: &Cluster, address: SocketAddr) -> TlsStream<TcpStream> {
+    let request = CertificateRequest::client("admin", Some("system:masters"));
+    let identity = cluster.authority.issue(&request).unwrap();
+    let roots = Roots { pem: cluster.authority.certificate_pem.clone() };
+    let config = tls::client_config(&roots, Some(&identity), &[b"h2"]).unwrap();
+    let stream = TcpStream::connect(address).await.unwrap();
+    TlsConnector::from(Arc::new(config)).connect(address.ip().into(), stream).await.unwrap()
 }

@@ -87,6 +87,8 @@ pub(crate) async fn listen(
         .initial_connection_window_size(WINDOW_BYTES)
         .max_frame_size(Some(FRAME_BYTES_MAX))
         .max_concurrent_streams(STREAMS_MAX)
+        // After a pause, a member reads at once all calls that have timed out meanwhile.
+        .http2_max_pending_accept_reset_streams(Some(STREAMS_MAX as usize))
         .http2_keepalive_interval(Some(KEEP_ALIVE_EVERY))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_EVERY))
         .add_service(service)
