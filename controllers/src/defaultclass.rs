@@ -82,9 +82,8 @@ fn move_mark<'a, T: Object>(
             let note = EventNote::normal(own, "DefaultResumed", message);
             (json!({mark: "true", YIELDED: null}), Some(note))
         }
-        // While the rival exists, the annotation keeps this controller from undoing the user's mark.
-        (Some("true"), true, Some(_)) => return None,
-        (Some(_), true, _) => (json!({YIELDED: null}), None),
+        // Until now, the annotation has kept this controller from undoing the user's mark.
+        (Some(_), true, None) => (json!({YIELDED: null}), None),
         _ => return None,
     };
     let patch = Action::patch_object(own, &json!({ "annotations": annotations }));

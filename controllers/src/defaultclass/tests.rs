@@ -44,13 +44,15 @@ fn the_local_class_yields_only_to_a_default_that_is_not_older() {
 
 #[test]
 fn a_mark_that_the_user_sets_after_the_yielding_stays() {
-    for decision in ["true", "false"] {
+    for [first, decision] in [["false", "true"], ["true", "false"]] {
         let mut fake = beside_local_class("class fast default age=10");
         settle_storage(&mut fake);
-        let mut local = fake.get(Kind::StorageClass, &Key::new("", "local")).unwrap().clone();
-        local["metadata"]["annotations"][STORAGE_MARK] = json!(decision);
-        fake.put(Kind::StorageClass, local);
-        assert_eq!(settle_storage(&mut fake), (json!(decision), vec![]));
+        for value in [first, decision] {
+            let mut local = fake.get(Kind::StorageClass, &Key::new("", "local")).unwrap().clone();
+            local["metadata"]["annotations"][STORAGE_MARK] = json!(value);
+            fake.put(Kind::StorageClass, local);
+            assert_eq!(settle_storage(&mut fake), (json!(value), vec![]));
+        }
         fake.remove(Kind::StorageClass, &Key::new("", "fast"));
         assert_eq!(settle_storage(&mut fake), (json!(decision), vec![]));
         let local = fake.get(Kind::StorageClass, &Key::new("", "local")).unwrap();
