@@ -3,6 +3,7 @@
 //! The newest default wins anyway, but two marks confuse people and tools. The mark is removed and not
 //! set to `false`, so that any value which a user sets afterwards shows as a decision, and stays.
 
+use kontiki_annotations::DEFAULT_YIELDED as YIELDED;
 use kontiki_api::{Object, ingress, local_volumes};
 use kontiki_json::json;
 
@@ -14,7 +15,6 @@ use crate::{
 
 const STORAGE_MARK: &str = "storageclass.kubernetes.io/is-default-class";
 const INGRESS_MARK: &str = "ingressclass.kubernetes.io/is-default-class";
-const YIELDED: &str = "kontiki.dev/default-yielded";
 
 pub(crate) struct DefaultClassController;
 

@@ -62,6 +62,17 @@ fn a_bound_class_has_only_its_own_addresses() {
 }
 
 #[test]
+fn a_class_that_has_yielded_the_default_causes_no_warning() {
+    check(
+        r#"IngressClass former {"metadata": {"annotations": {"kontiki.dev/default-yielded": "true"}}, "spec": {"controller": "kontiki.dev/ingress"}}
+        Ingress shop age=100 {"spec": {"ingressClassName": "former"}}"#,
+        &expect![
+            "status Ingress shop {status:{loadBalancer:{ingress:[{ip:10.0.0.2}, {ip:192.0.2.1}]}}}"
+        ],
+    );
+}
+
+#[test]
 fn event_tells_why_an_ingress_is_closed() {
     check(
         r#"Ingress shop age=100 {"metadata": {"annotations": {"nginx.ingress.kubernetes.io/server-snippet": "root /srv;"}}, "spec": {"ingressClassName": "kontiki"}}"#,

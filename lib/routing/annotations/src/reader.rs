@@ -136,7 +136,8 @@ impl<'a> Reader<'a> {
     }
 
     fn refuse_default(&mut self, name: &str, found: Found<'_>) {
-        if defaults::BINDINGS.contains(&name) && found.key.starts_with(OWN) {
+        let is_binding = defaults::BINDINGS.contains(&name) && found.key.starts_with(OWN);
+        if is_binding || found.key == defaults::DEFAULT_YIELDED {
             return;
         }
         // A misspelt binding would leave an internal class public.
