@@ -249,6 +249,8 @@ impl Service {
         let connection = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
+            // Streams that were cancelled during a pause must not end the tunnel.
+            .max_pending_accept_reset_streams(STREAMS_MAX as usize)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(TUNNEL_WINDOW_BYTES)
             .max_send_buf_size(STREAM_WINDOW_BYTES as usize)
