@@ -82,7 +82,7 @@ fn move_mark<'a, T: Object>(
             let note = EventNote::normal(own, "DefaultResumed", message);
             (json!({mark: "true", YIELDED: null}), Some(note))
         }
-        // Until now, the annotation has kept this controller from undoing the user's mark.
+        // The annotation protects the user's mark, and is needless without a rival.
         (Some(_), true, None) => (json!({YIELDED: null}), None),
         _ => return None,
     };

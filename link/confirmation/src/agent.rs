@@ -117,7 +117,7 @@ impl Agent {
         let (reply, mut confirmed) = mpsc::channel(1);
         let mut asked: Vec<(Link, Instant)> = Vec::new();
         loop {
-            // A pod with more patience outlasts the server's memory of its request.
+            // A server forgets a request after its lifetime, but the pod may wait longer.
             asked.retain(|(_, at)| at.elapsed() < lifetime(self.size.batch_interval()));
             let mut links = self.links.lock().clone();
             // All nodes begin with the same server, so that it can batch their requests.

@@ -11,8 +11,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// The longest wait in lifetimes. Two of them, which grow with the cluster as the heartbeats' interval
-/// does, are about what nodes need to leave a server.
+/// A pod waits for this many lifetimes at most. Nodes need about two of them to leave a server.
 const LIFETIMES_MAX: u32 = 3;
 
 /// Returns when `lifetime` has passed since the call, or since a server was last found hanging.

@@ -12,7 +12,7 @@ const BESIDE_MAJORITY_MAX: Duration = Duration::from_secs(3);
 /// How long it may be silent while any server answers. The rest of the quorum may be out of this
 /// node's reach only.
 const BESIDE_ANY_MAX: Duration = Duration::from_secs(8);
-/// One beat without an answer may be jitter, however long the interval is.
+/// One beat without an answer may be jitter, so it never makes a server silent.
 const MISSED_BEATS_MIN: u32 = 2;
 /// In a large cluster, ending pods have to learn of a late server before it misses a second beat.
 const LATE_AFTER: Duration = Duration::from_secs(1);
