@@ -56,7 +56,7 @@ table bridge faults {
 /// Makes the bridge in the outside world.
 pub(crate) fn build(lan: &Host) -> anyhow::Result<()> {
     lan.plumb(&["ip", "link", "set", "lo", "up"])?;
-    lan.plumb(&["ip", "link", "add", BRIDGE, "type", "bridge", "forward_delay", "0"])?;
+    add_bridge(lan, BRIDGE, lan.address())?;
     add_addresses(lan, BRIDGE)?;
     lan.plumb(&["ip", "link", "set", BRIDGE, "up"])?;
     lan.plumb(&["nft", FAULTS]).map(drop).context("prepare the fault rules")
@@ -64,12 +64,21 @@ pub(crate) fn build(lan: &Host) -> anyhow::Result<()> {
 
 /// Makes the second segment, with the outside world as its router.
 pub(crate) fn add_segment(lan: &Host) -> anyhow::Result<()> {
-    let address = format!("{}/24", in_other_segment(lan.address()));
-    lan.plumb(&["ip", "link", "add", SECOND_BRIDGE, "type", "bridge", "forward_delay", "0"])?;
-    lan.plumb(&["ip", "addr", "add", &address, "dev", SECOND_BRIDGE])?;
+    let address = in_other_segment(lan.address());
+    add_bridge(lan, SECOND_BRIDGE, address)?;
+    lan.plumb(&["ip", "addr", "add", &format!("{address}/24"), "dev", SECOND_BRIDGE])?;
     lan.plumb(&["ip", "link", "set", SECOND_BRIDGE, "up"])?;
     lan.plumb(&["sysctl", "-qw", "net.ipv4.ip_forward=1"])?;
     lan.plumb(&["nft", ROUTER]).map(drop).context("prepare the router")
+}
+
+/// Makes a bridge with a fixed hardware address. Otherwise it would have that of one of its ports,
+/// and when that host loses power, the others would send to an address that is gone.
+fn add_bridge(lan: &Host, name: &str, address: IpAddr) -> anyhow::Result<()> {
+    let fixed = hardware_address(address);
+    let add =
+        ["ip", "link", "add", name, "address", &fixed, "type", "bridge", "forward_delay", "0"];
+    lan.plumb(&add).map(drop)
 }
 
 /// The address with the same host part in the other segment: 10.99.0.0/24 is the first,
