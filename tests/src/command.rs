@@ -10,6 +10,13 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use kontiki_testkit::programs;
 
+/// Sends a process the signal with a name such as `STOP`.
+pub fn signal(pid: u32, name: &str) -> Result<()> {
+    let status = Command::new("kill").arg(format!("-{name}")).arg(pid.to_string()).status()?;
+    ensure!(status.success(), "kill -{name}: {status}");
+    Ok(())
+}
+
 #[derive(Clone, Debug)]
 pub struct Finished {
     /// The exit code; `None` if it was killed.

@@ -220,10 +220,7 @@ impl Server {
     }
 
     pub fn signal(&self, signal: &str) -> Result<()> {
-        let status =
-            Command::new("kill").arg(format!("-{signal}")).arg(self.pid()?.to_string()).status()?;
-        ensure!(status.success(), "kill -{signal}: {status}");
-        Ok(())
+        command::signal(self.pid()?, signal)
     }
 
     /// Kills the process as a power cut does.

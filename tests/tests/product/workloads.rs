@@ -5,15 +5,16 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use kontiki_json::Value;
 use kontiki_testkit::programs;
-use kontiki_tests::{cluster::Cluster, eventually};
+use kontiki_tests::{cluster::Cluster, command::signal, eventually};
 
 const PODS: u64 = 500;
 
 /// How many pods of the only Job have succeeded, according to a server.
 async fn succeeded(cluster: &Cluster, witness: usize) -> Result<u64> {
     let jobs = cluster.servers[witness].get("/apis/batch/v1/jobs").await?;
-    let status = &jobs["items"][0]["status"];
-    Ok(status["succeeded"].as_u64().unwrap_or_default())
+    let job = &jobs["items"][0];
+    ensure!(!job.is_null(), "there is no Job");
+    Ok(job["status"]["succeeded"].as_u64().unwrap_or_default())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,6 +33,7 @@ async fn job_counts_each_of_500_pods_once_through_three_leader_changes() -> Resu
         .stderr(Stdio::piped())
         .kill_on_drop(true);
     let generator = command.spawn().context("cannot start kontiki-bench")?;
+    let kubelets = generator.id().context("kontiki-bench has ended")?;
     for counted in [PODS / 10, PODS * 3 / 10, PODS / 2] {
         let leader = cluster.leader(0).await?;
         let witness = (leader + 1) % 3;
@@ -42,12 +44,15 @@ async fn job_counts_each_of_500_pods_once_through_three_leader_changes() -> Resu
         })
         .await?;
         cluster.servers[leader].kill()?;
+        // Otherwise the Job could be finished and deleted before the server has started again.
+        signal(kubelets, "STOP")?;
         eventually("another leader", || async {
             ensure!(cluster.leader(witness).await? != leader, "{leader} is dead");
             Ok(())
         })
         .await?;
         cluster.servers[leader].start_ready().await?;
+        signal(kubelets, "CONT")?;
     }
     let finished = generator.wait_with_output().await?;
     let problem = String::from_utf8_lossy(&finished.stderr);
