@@ -145,8 +145,8 @@ impl Timing {
             election_timeout_min: millis(self.election_min),
             election_timeout_max: millis(self.election_max),
             enable_pre_vote: Some(true),
-            // A leader that lost its quorum stops refreshing the others' leases.
-            quorum_loss_probe_interval: Some(millis(self.election_max) * 2),
+            // `QuorumLoss` does this, and leaves out the leader's pauses.
+            quorum_loss_probe_interval: None,
             // `committed` is not synced on its own, so a restarted leader must be elected.
             enable_leader_restore: Some(false),
             // Entries that a member has lost stop counting for a quorum. `peer::acknowledged`

@@ -9,6 +9,7 @@
 //! says. A broken connection is no silence: after one, members campaign as early as ever.
 
 mod grace;
+mod quorum_loss;
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::grace::Grace;
+pub(crate) use self::quorum_loss::QuorumLoss;
 
 /// The longest time for which a constantly stalled member holds elections back, in leader leases.
 const HELD_BACK_LEASES_MAX: u32 = 6;
@@ -31,6 +33,7 @@ const NARROW_AFTER: Duration = Duration::from_secs(10);
 /// What is known of this member's stalls, shared by all that act on it.
 pub(crate) struct StallDetector {
     stalled: AtomicBool,
+    withholds_heartbeats: AtomicBool,
     timeout_factor: AtomicU32,
     start: Instant,
     /// When a leader was last heard, in milliseconds since `start`.
@@ -44,6 +47,7 @@ impl StallDetector {
     pub(crate) fn new(lease: Duration) -> StallDetector {
         StallDetector {
             stalled: AtomicBool::new(false),
+            withholds_heartbeats: AtomicBool::new(false),
             timeout_factor: AtomicU32::new(1),
             start: Instant::now(),
             leader_heard: AtomicU64::new(0),
@@ -74,6 +78,15 @@ impl StallDetector {
 
     pub(crate) fn set_stalled(&self, stalled: bool) {
         self.stalled.store(stalled, Ordering::Relaxed);
+    }
+
+    /// Whether this member leads without a quorum, and [lets the others elect](QuorumLoss).
+    pub(crate) fn withholds_heartbeats(&self) -> bool {
+        self.withholds_heartbeats.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_withholds_heartbeats(&self, withholds: bool) {
+        self.withholds_heartbeats.store(withholds, Ordering::Relaxed);
     }
 
     pub(crate) fn record_stall(&self, duration: Duration) {

@@ -181,6 +181,9 @@ impl Connection {
         request: &AppendEntriesRequest<C>,
         option: &RPCOption,
     ) -> Result<StreamAppendResult<C>, RPCError<C>> {
+        if self.peers.stall_detector().withholds_heartbeats() {
+            return Err(rpc_error(&Status::unavailable("the leader has lost its quorum")));
+        }
         let call = self.address_call().map_err(|status| {
             self.peers.record_heartbeat(self.to, Some(&status));
             rpc_error(&status)

@@ -1,14 +1,14 @@
 //! Gives the leader time to be heard after this member has stood still.
 //!
-//! A pause of all members, as of the machine that hosts them, outlasts the leader's lease. Openraft
-//! takes that for a lost quorum, and withholds the leader's heartbeats for up to two leases so that
-//! the others can elect. But they were paused too, and a new leader would only restart the controllers.
+//! A pause of all members, as of the machine that hosts them, outlasts the leader's lease. But
+//! the leader is not lost, and a new one would only restart the controllers.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The length of a grace in leader leases: two without heartbeats, and two to spare.
+/// The length of a grace in leader leases. A leader of release 0.3.0 may withhold its heartbeats for
+/// two of them.
 const LEASES: u32 = 4;
 
 /// The time after a pause in which a member asks for no votes. Pure.

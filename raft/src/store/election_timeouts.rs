@@ -1,16 +1,17 @@
 //! Holds elections back while this member, or its leader, is stalled (see [`stall_detector`]), and
-//! while slow disks prolong the last election.
+//! while slow disks prolong the last election. Makes room for them while it leads without a quorum.
 
 use std::{sync::Arc, time::Duration};
 
 use kontiki_base::CancellationToken;
+use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
 use super::Inner;
 use crate::{
     metrics,
     options::Timing,
-    stall_detector::{self, ElectionHold, TimeoutFactor},
+    stall_detector::{self, ElectionHold, QuorumLoss, TimeoutFactor},
 };
 
 /// The timer whose lag shows stalls.
@@ -21,6 +22,7 @@ pub(super) async fn run(inner: Arc<Inner>, timing: Timing, shutdown: Cancellatio
     let lease = timing.election_max;
     let (mut hold, mut own_factor) = (ElectionHold::new(lease), TimeoutFactor::new(lease));
     let stalls: &stall_detector::StallDetector = &inner.stall_detector;
+    let mut quorum_loss = QuorumLoss::new(lease);
     let mut may_elect_before = true;
     let mut reported = 1;
     loop {
@@ -40,6 +42,7 @@ pub(super) async fn run(inner: Arc<Inner>, timing: Timing, shutdown: Cancellatio
         stalls.set_timeout_factor(own);
         let factor = own.max(inner.health.leaders_timeout_factor());
         report(&mut reported, factor, lag, &timing);
+        stalls.set_withholds_heartbeats(quorum_loss.tick(acknowledged(&inner), TICK, factor));
         let leader = inner.leadership.borrow().leader;
         let follows = leader.is_some_and(|leader| leader != inner.identity.member);
         let stalled = hold.tick(lag, now) && follows;
@@ -55,6 +58,15 @@ pub(super) async fn run(inner: Arc<Inner>, timing: Timing, shutdown: Cancellatio
             may_elect_before = may_elect;
         }
     }
+}
+
+/// Identifies the last acknowledgement of a quorum, if this member leads other voters.
+fn acknowledged(inner: &Inner) -> Option<impl PartialEq + use<>> {
+    let metrics = inner.raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let needs_others = metrics.membership_config.voter_ids().any(|voter| voter != metrics.id);
+    (metrics.state.is_leader() && needs_others)
+        .then(|| (metrics.current_term, metrics.last_quorum_acked))
 }
 
 /// Logs changes of the factor, and publishes the timeout.

@@ -88,8 +88,7 @@ async fn paused_leader_serves_no_stale_read() {
 async fn a_pause_of_all_members_keeps_the_leader() {
     let lab = Lab::new();
     let mut members = three(&lab).await;
-    // Each pause ends early in a span in which openraft withholds heartbeats. On a busy machine a
-    // leader may also be replaced for good reasons, but not after most pauses.
+    // On a busy machine a leader may also be replaced for good reasons, but not after most pauses.
     let mut kept = 0;
     for _ in 0..5 {
         leader_first(&mut members).await;
