@@ -288,11 +288,7 @@ impl ApiServer {
             client_roots: self.client_roots.clone(),
             gateway: self.gateway.clone(),
         };
-        let mut options = https::Options::new(limits);
-        // After a pause, the server reads at once all requests that a client has given up meanwhile.
-        // By default 21 of them end the connection, and with it the client's watches.
-        options.http2.cancelled_max = Some(options.http2.streams_max as usize);
-        let service = https::Service::new(options, Arc::new(port));
+        let service = https::Service::new(https::Options::new(limits), Arc::new(port));
         let service = service.closing_untrusted(self.client_roots.clone());
         tasks.spawn_infallible(ACCEPT, service.run(listener, config, tasks.clone()));
     }

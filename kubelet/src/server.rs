@@ -106,9 +106,7 @@ pub async fn start(context: &Arc<Context>, tasks: &Tasks) -> Result<(), Error> {
         client_roots: trust.clone(),
     };
     let limits = Limits::new(TaskKind::logged("kubelet connection"), CONNECTIONS_MAX);
-    let mut serving = https::Options { drain_max: DRAIN_MAX, ..https::Options::new(limits) };
-    // Requests that were cancelled during a pause must not end the other streams of their connection.
-    serving.http2.cancelled_max = Some(serving.http2.streams_max as usize);
+    let serving = https::Options { drain_max: DRAIN_MAX, ..https::Options::new(limits) };
     let server = https::Service::new(serving, Arc::new(shared)).closing_untrusted(trust);
     let kind = TaskKind::vital("kubelet server");
     tasks.spawn_infallible(kind, server.run(listener, config, tasks.clone()));

@@ -56,8 +56,8 @@ pub struct Http2 {
     pub stream_window_bytes: Option<u32>,
     /// Flow-control window of a connection.
     pub connection_window_bytes: Option<u32>,
-    /// Streams that a client may reset before they were accepted.
-    pub cancelled_max: Option<usize>,
+    /// Streams that a client may reset before they were accepted. One more ends the connection.
+    pub cancelled_max: usize,
     /// Interval and timeout of pings.
     pub keep_alive: Option<(Duration, Duration)>,
 }
@@ -65,14 +65,17 @@ pub struct Http2 {
 impl Options {
     /// A server whose listener has these limits.
     pub fn new(limits: Limits) -> Options {
+        const STREAMS_MAX: u32 = 1_000;
         Options {
             limits,
             drain_max: Duration::from_secs(4),
             http2: Http2 {
-                streams_max: 1_000,
+                streams_max: STREAMS_MAX,
                 stream_window_bytes: None,
                 connection_window_bytes: None,
-                cancelled_max: None,
+                // After a pause, the server reads at once all requests that a client has given up
+                // meanwhile. A client can have given up as many as it may keep open.
+                cancelled_max: STREAMS_MAX as usize,
                 keep_alive: None,
             },
         }

@@ -118,7 +118,7 @@ fn serving() -> https::Options {
             streams_max: STREAMS_MAX,
             stream_window_bytes: Some(STREAM_WINDOW_BYTES),
             connection_window_bytes: Some(CONNECTION_WINDOW_BYTES),
-            cancelled_max: Some(CANCELLED_MAX),
+            cancelled_max: CANCELLED_MAX,
             keep_alive: Some((KEEP_ALIVE_EVERY, KEEP_ALIVE_MAX)),
         },
     }

@@ -19,7 +19,10 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::pki_types::UnixTime;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::yield_now,
+    time::{sleep, timeout},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{Handler, Options, Peer, RequestBody, Serve, Stream, coalescing::Flushing};
@@ -62,9 +65,17 @@ impl<S: Serve> Handler for Connections<S> {
                     true => Either::Right(Empty::<Bytes>::new()),
                     false => Either::Left(body),
                 };
+                let has_effect = !request.method().is_safe();
                 let request = request.map(RequestBody::new);
                 let answer = serve.clone().handle(connection.clone(), request);
-                async move { Ok::<_, Infallible>(answer.await.map(sent)) }
+                async move {
+                    // After a pause, a request can arrive together with its cancellation. hyper
+                    // looks for that only when the handler waits, which may be after its write.
+                    if has_effect {
+                        yield_now().await;
+                    }
+                    Ok::<_, Infallible>(answer.await.map(sent))
+                }
             });
             let serve = |stream| self.http2().serve_connection(TokioIo::new(stream), service);
             let served = Flushing::new(stream, serve);
@@ -98,15 +109,13 @@ impl<S> Connections<S> {
         builder
             .timer(TokioTimer::new())
             .max_header_list_size(HEADER_BYTES_MAX)
-            .max_concurrent_streams(options.streams_max);
+            .max_concurrent_streams(options.streams_max)
+            .max_pending_accept_reset_streams(options.cancelled_max);
         if let Some(bytes) = options.stream_window_bytes {
             builder.initial_stream_window_size(bytes);
         }
         if let Some(bytes) = options.connection_window_bytes {
             builder.initial_connection_window_size(bytes);
-        }
-        if let Some(number) = options.cancelled_max {
-            builder.max_pending_accept_reset_streams(number);
         }
         if let Some((interval, timeout)) = options.keep_alive {
             builder.keep_alive_interval(interval).keep_alive_timeout(timeout);

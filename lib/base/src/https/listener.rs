@@ -64,7 +64,7 @@ pub trait Handler: Send + Sync + 'static {
         shutdown: CancellationToken,
     ) -> impl Future<Output = ()> + Send;
 
-    /// Called when a TLS handshake fails.
+    /// Called when a TLS handshake fails, unless the client has just left.
     fn refused(&self, peer: SocketAddr, reason: &dyn Display) {
         tracing::debug!("no TLS handshake with {peer}: {reason}");
     }
@@ -167,6 +167,10 @@ async fn connect<H: Handler>(
     let secured = Box::pin(timeout(limits.handshake_max, tls.accept(stream)));
     let stream = match run_with_grace(&shutdown, limits.handshake_grace, secured).await {
         Some(Ok(Ok(stream))) => Stream::new(stream, permit),
+        // Clients give up on a server that is paused. One that refuses a certificate sends an alert.
+        Some(Ok(Err(error))) if error.kind() == io::ErrorKind::UnexpectedEof => {
+            return tracing::debug!("{peer} has left during the TLS handshake");
+        }
         Some(Ok(Err(error))) => return handler.refused(peer, &error),
         Some(Err(_)) => return handler.refused(peer, &"timeout"),
         None => return,

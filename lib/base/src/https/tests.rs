@@ -308,3 +308,37 @@ async fn head_over_http2_has_no_body() {
     assert_eq!(response.into_body().collect().await.unwrap().to_bytes(), "");
     port.tasks.stop().await;
 }
+
+#[tokio::test]
+async fn write_that_arrives_with_its_cancellation_is_not_begun() {
+    let frame = |kind: u8, flags: u8, payload: &[u8]| {
+        let length = u8::try_from(payload.len()).unwrap();
+        [&[0, 0, length, kind, flags, 0, 0, 0, 1], payload].concat()
+    };
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    // These are the headers of `POST https://server/hold`, and then the reset with the code CANCEL.
+    let post = frame(1, 5, b"\x83\x87\x04\x05/hold\x01\x06server");
+    let reset = frame(3, 0, &[0, 0, 0, 8]);
+    let delete = b"DELETE /hold HTTP/1.1\r\nhost: server\r\n\r\n";
+    for (protocol, bytes, closes, is_begun) in [
+        ("h2", [&preface[..], &post].concat(), false, true),
+        ("h2", [&preface[..], &post, &reset].concat(), false, false),
+        ("h2", [&preface[..], &post].concat(), true, false),
+        ("http/1.1", delete.to_vec(), false, true),
+        ("http/1.1", delete.to_vec(), true, false),
+    ] {
+        let port = serve(|_| {}).await;
+        let mut stream = port.connect(None, protocol.as_bytes()).await;
+        // The server shares this thread, so it stands still until all is sent.
+        stream.write_all(&bytes).await.unwrap();
+        if closes {
+            stream.shutdown().await.unwrap();
+        }
+        let wait = if is_begun { SOON } else { Duration::from_millis(200) };
+        let begun = timeout(wait, port.paths.held.notified()).await;
+        assert_eq!(begun.is_ok(), is_begun, "{protocol}, {} bytes, closed: {closes}", bytes.len());
+        port.paths.release.notify_one();
+        drop(stream);
+        port.tasks.stop().await;
+    }
+}
