@@ -69,13 +69,27 @@ impl Sender {
     /// Sends a message, waiting while the other end does not read. Not cancel safe: drop the
     /// channel after a cancelled call.
     pub async fn send<T: Serialize>(&mut self, message: &T) -> Result<(), ChannelError> {
-        let mut line = serde_json::to_vec(message)?;
-        line.push(b'\n');
-        if line.len() > MESSAGE_BYTES_MAX {
-            return Err(ChannelError::TooLarge(MESSAGE_BYTES_MAX));
-        }
-        Ok(self.0.write_all(&line).await?)
+        Ok(self.0.write_all(&encode(message)?).await?)
     }
+
+    /// Like [`send`](Sender::send), for `count` copies of a message that share a packet.
+    pub async fn send_copies<T: Serialize>(
+        &mut self,
+        message: &T,
+        count: usize,
+    ) -> Result<(), ChannelError> {
+        let lines = encode(message)?.repeat(count);
+        Ok(self.0.write_all(&lines).await?)
+    }
+}
+
+fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, ChannelError> {
+    let mut line = serde_json::to_vec(message)?;
+    line.push(b'\n');
+    if line.len() > MESSAGE_BYTES_MAX {
+        return Err(ChannelError::TooLarge(MESSAGE_BYTES_MAX));
+    }
+    Ok(line)
 }
 
 /// The receiving half of a channel.

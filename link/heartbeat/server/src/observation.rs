@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeSet,
+    net::IpAddr,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -11,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::FutureExt;
 use kontiki_heartbeat::{
     detector::{HeartbeatContent, Observer, TICK},
     probe::Prober,
@@ -70,22 +72,35 @@ impl Observation {
             if let Some(rest) = earliest.checked_duration_since(Instant::now()) {
                 sleep(rest).await;
             }
-            let answer = self.answer(&channel.peer, &heartbeat);
+            let mut targets = self.record(&channel.peer, &heartbeat);
+            // Heartbeats that have piled up while this server was late are answered in one packet.
+            let mut count = 1;
+            while count < RATE_FACTOR_MAX
+                && let Some(next) = channel.receiver.receive().now_or_never()
+            {
+                targets = self.record(&channel.peer, &next?);
+                count += 1;
+            }
+            let answer = self.answer(&channel.peer, targets);
             let interval = Duration::from_millis(answer.interval_ms.into());
-            earliest = Instant::now() + interval / RATE_FACTOR_MAX;
-            channel.sender.send(&answer).await?;
+            earliest = Instant::now() + interval * count / RATE_FACTOR_MAX;
+            channel.sender.send_copies(&answer, count as usize).await?;
         }
     }
 
-    fn answer(&self, node: &str, heartbeat: &Heartbeat) -> HeartbeatResponse {
+    /// Returns the machines that the node is to probe.
+    fn record(&self, node: &str, heartbeat: &Heartbeat) -> Vec<IpAddr> {
         metrics::RECEIVED.inc();
         let Heartbeat { address, is_server, echoes, work } = heartbeat;
         let sign = HeartbeatContent { address: *address, is_server: *is_server, echoes };
         let mut observer = self.observer.lock();
         let targets = observer.heartbeat(node, sign, Instant::now());
         observer.record_work(node, *work);
-        let has_stale_rules = observer.has_stale_rules(node);
-        drop(observer);
+        targets
+    }
+
+    fn answer(&self, node: &str, targets: Vec<IpAddr>) -> HeartbeatResponse {
+        let has_stale_rules = self.observer.lock().has_stale_rules(node);
         // A removed member reports no voters or witnesses, because its list of members is no longer
         // updated.
         let members =

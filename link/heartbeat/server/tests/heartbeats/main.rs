@@ -116,6 +116,14 @@ async fn a_flood_is_slowed_down_and_a_large_heartbeat_closes_the_channel() {
     }
     assert!(began.elapsed() >= Duration::from_millis(500));
 
+    let began = Instant::now();
+    channel.sender.send_copies(&heartbeat, 21).await.unwrap();
+    for _ in 0..21 {
+        let answer = timeout(WAIT_MAX, channel.receiver.receive::<HeartbeatResponse>());
+        answer.await.expect("each heartbeat of a pile is answered").unwrap();
+    }
+    assert!(began.elapsed() >= Duration::from_millis(500));
+
     heartbeat.echoes = vec![Echo { address: LOCAL, silent_ms: 0, missed: 0 }; 500];
     channel.sender.send(&heartbeat).await.unwrap();
     assert!(channel.receiver.receive::<HeartbeatResponse>().await.is_err());
