@@ -2,7 +2,11 @@
 
 use std::{
     fs::File,
+    io,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
+    thread,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, bail};
@@ -12,6 +16,9 @@ use serde::{Deserialize, Serialize};
 use super::pin::head;
 
 const FILE: &str = "cluster.json";
+/// A child that the previous process has just forked shares its lock until it runs its program.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(2);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const LOCK: &str = "lock";
 
 /// How the node came into the cluster.
@@ -73,18 +80,25 @@ impl DataDirectory {
     /// Like [`DataDirectory::open`], for a service that has checked its mounts at its start. A
     /// server may go on without its store's disk, and wait for that with its agent running.
     pub fn open_without_mount_check(path: &Path) -> Result<DataDirectory> {
-        kontiki_files::create_private_directory(path)?;
         let lock_path = path.join(LOCK);
-        let lock = File::create(&lock_path)
-            .with_context(|| format!("cannot write {}", lock_path.display()))?;
-        if lock.try_lock().is_err() {
-            bail!(
-                "the data folder {} is in use by another kontiki process; stop that one or choose \
-                 another --data-dir",
-                path.display()
-            );
+        let started = Instant::now();
+        loop {
+            // A reset that has the lock may remove the directory.
+            kontiki_files::create_private_directory(path)?;
+            let lock = try_lock(&lock_path)
+                .with_context(|| format!("cannot write {}", lock_path.display()))?;
+            if let Some(lock) = lock {
+                return Ok(DataDirectory { path: path.to_path_buf(), _lock: lock });
+            }
+            if started.elapsed() >= LOCK_WAIT_MAX {
+                bail!(
+                    "the data folder {} is in use by another kontiki process; stop that one or \
+                     choose another --data-dir",
+                    path.display()
+                );
+            }
+            thread::sleep(LOCK_POLL_INTERVAL);
         }
-        Ok(DataDirectory { path: path.to_path_buf(), _lock: lock })
     }
 
     /// The saved state; `None` in a new directory.
@@ -114,11 +128,40 @@ impl DataDirectory {
     }
 }
 
+/// Returns `None` if another process has the lock. A reset deletes the file while it has the lock,
+/// and a lock on the deleted file would keep nobody out.
+fn try_lock(path: &Path) -> io::Result<Option<File>> {
+    let file = match File::create(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    let is_held = file.try_lock().is_ok() && file.metadata()?.nlink() > 0;
+    Ok(is_held.then_some(file))
+}
+
 #[cfg(test)]
 mod tests {
     use kontiki_pki::token::Token;
 
     use super::*;
+
+    #[test]
+    fn lock_that_is_about_to_be_released_is_waited_for_also_if_its_file_is_deleted() {
+        let directory = tempfile::tempdir().unwrap();
+        let lock = &directory.path().join(LOCK);
+        let held = DataDirectory::open(directory.path()).unwrap();
+        thread::scope(|scope| {
+            scope.spawn(move || {
+                thread::sleep(LOCK_POLL_INTERVAL * 3);
+                std::fs::remove_file(lock).unwrap();
+                // This fails if the successor has been quick.
+                let _ = std::fs::remove_dir(&held.path);
+                drop(held);
+            });
+            let _successor = DataDirectory::open(directory.path()).unwrap();
+            assert!(try_lock(lock).unwrap().is_none());
+        });
+    }
 
     #[test]
     fn directory_is_locked_and_keeps_its_state() {
