@@ -1,7 +1,10 @@
 //! gRPC services on Unix sockets.
 
+mod authority;
+
 use std::{error::Error as _, fs, io, os::unix::fs::DirBuilderExt, path::Path, time::Duration};
 
+use futures::TryStreamExt;
 use hyper_util::rt::TokioIo;
 use tokio::{
     net::{UnixListener, UnixStream},
@@ -12,6 +15,8 @@ use tonic::{
     Code, Response, Status,
     transport::{Channel, Endpoint, Uri, server::Router},
 };
+
+use self::authority::LocalConnection;
 
 /// How long to wait after a socket could not be served.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -45,7 +50,8 @@ async fn try_serve(socket: &Path, services: Router) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let incoming = UnixListenerStream::new(UnixListener::bind(socket)?);
+    let incoming =
+        UnixListenerStream::new(UnixListener::bind(socket)?).map_ok(LocalConnection::new);
     services.serve_with_incoming(incoming).await.map_err(io::Error::other)
 }
 
