@@ -10,6 +10,7 @@
 //! object counts for several, the others are charged before, and refunded if the object is not
 //! written. [`crate::sync::resource_quota`] recounts when a quota is new or changed.
 
+pub(crate) mod devices;
 mod namespace_locks;
 
 use std::sync::Arc;
@@ -18,11 +19,12 @@ use bytes::Bytes;
 use kontiki_api::{
     Status, meta,
     quantity::Quantity,
-    quota::{self, Evaluator},
+    quota::{self, Evaluator, UsageContext},
 };
 use kontiki_json::Value;
 use kontiki_raft::types::Revision;
 
+use devices::{CachedDevices, keep_devices_charged};
 use namespace_locks::NamespaceLocks;
 
 use crate::{
@@ -122,8 +124,16 @@ impl<'a> QuotaCharge<'a> {
         if self.is_own(&before) {
             return Ok(None);
         }
-        let usage = quota::charge(&before, self.kind(), self.new, self.old, self.writer.now);
-        let Some(used) = usage.map_err(|why| self.forbidden(&why))? else { return Ok(None) };
+        let devices =
+            CachedDevices { caches: &self.quotas.caches, sees_rivals: self.old.is_none() };
+        let context = UsageContext { now: self.writer.now, devices: Some(&devices) };
+        let usage = quota::charge(&before, self.kind(), self.new, self.old, context);
+        let Some(mut used) = usage.map_err(|why| self.forbidden(&why))? else { return Ok(None) };
+        let former = quota::parse_list(&before["status"]["used"]);
+        keep_devices_charged(&self.quotas.caches, self.target.namespace, &former, &mut used);
+        if used == former {
+            return Ok(None);
+        }
         let mut after = before.clone();
         after["status"]["used"] = quota::encode_list(&used);
         let key = resource.key(self.target.namespace, object.name());

@@ -20,8 +20,6 @@ const QUEUE: &str = "resource_claim";
 const FINALIZER: &str = "resource.kubernetes.io/delete-protection";
 /// On a claim that was made from a template: the name of the claim in the pod's spec.
 pub(crate) const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
-/// On a claim that the scheduler made for an extended resource.
-pub(crate) const EXTENDED_RESOURCE_CLAIM: &str = "resource.kubernetes.io/extended-resource-claim";
 
 /// Whether any request in a claim's spec sets `adminAccess`.
 pub(crate) fn wants_admin_access(spec: &Value) -> bool {

@@ -31,12 +31,9 @@ use std::{
     sync::Arc,
 };
 
-use kontiki_api::k8s_openapi::jiff::Timestamp;
+use kontiki_api::{k8s_openapi::jiff::Timestamp, quota::CLASS_PREFIX};
 
-use crate::{
-    pod::{ClaimKey, PodInfo},
-    resources::CLASS_PREFIX,
-};
+use crate::pod::{ClaimKey, PodInfo};
 use allocation::Allocation;
 use claims::Claim;
 use plan::DevicePlan;

@@ -5,15 +5,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use kontiki_api::{
     k8s_openapi::apimachinery::pkg::api::resource::Quantity,
     quantity,
+    quota::CLASS_PREFIX,
     slim::{Container, PodSpec},
 };
 
 /// Default requests for scores, so that pods without requests are still spread.
 const DEFAULT_MILLI_CPU: i64 = 100;
 const DEFAULT_MEMORY: i64 = 200 * 1024 * 1024;
-
-/// The prefix of the implicit extended resource that every DeviceClass provides.
-pub const CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
 
 /// Whether a resource may come from a DRA driver.
 pub fn is_extended(resource: &str) -> bool {

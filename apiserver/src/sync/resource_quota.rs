@@ -13,7 +13,7 @@ use std::{
 use jiff::Timestamp;
 use kontiki_api::{
     Status, meta,
-    quota::{self, Evaluator},
+    quota::{self, Evaluator, UsageContext},
 };
 use kontiki_base::Fence;
 use kontiki_json::{Value, json};
@@ -21,6 +21,7 @@ use kontiki_raft::types::Revision;
 
 use crate::{
     cache::{Caches, ObjectRef, Resource, object::Object},
+    quota::devices::{CachedDevices, DEVICES_GROUP, has_claims},
     server_state::ServerState,
     verbs::stored::{self, Change},
     writer::Writer,
@@ -84,6 +85,16 @@ fn sweep(caches: &Caches, deleted: &mut BTreeMap<String, DeletedPods>) -> Vec<St
     namespaces.into_iter().map(str::to_owned).collect()
 }
 
+/// Returns the namespaces with quotas whose extended resources only a recount releases.
+fn with_uncertain_devices(caches: &Caches, devices_changed: bool) -> Vec<String> {
+    let mut quotas = caches.in_namespace("", "resourcequotas", "");
+    quotas.retain(|quota| {
+        (devices_changed || has_claims(caches, quota.namespace()))
+            && quota::limits_extended_resource(&quota.value())
+    });
+    quotas.iter().map(|quota| quota.namespace().to_owned()).collect()
+}
+
 /// Returns the time until the next deleted pod stops counting.
 fn until_next_expiry(deleted: &BTreeMap<String, DeletedPods>) -> Option<Duration> {
     let next = deleted.values().flat_map(|pods| pods.expiries.values()).min()?;
@@ -101,6 +112,10 @@ pub(crate) async fn lead(
     };
     let mut changed = quotas.cache.subscribe();
     let mut pod_changes = state.caches.builtin("", "pods").cache.subscribe();
+    let [mut claim_changes, mut class_changes] = ["resourceclaims", "deviceclasses"]
+        .map(|resource| state.caches.builtin(DEVICES_GROUP, resource).cache.subscribe());
+    // The former leader may have left such a change uncounted.
+    let mut devices_changed = true;
     // The schedule of full recounts spans leader terms, because otherwise short terms would never
     // reach a recount.
     let into_interval = Duration::from_secs(server_started.elapsed().as_secs() % RESYNC.as_secs());
@@ -120,6 +135,11 @@ pub(crate) async fn lead(
         if tokio::time::Instant::now() >= next_sweep {
             pod_changes.mark_unchanged();
             due_namespaces.extend(sweep(&state.caches, &mut deleted));
+            for changes in [&mut claim_changes, &mut class_changes] {
+                devices_changed |= changes.borrow_and_update().has_changed();
+            }
+            due_namespaces.extend(with_uncertain_devices(&state.caches, devices_changed));
+            devices_changed = false;
             next_sweep = tokio::time::Instant::now() + SWEEP;
         } else {
             // A new quota needs a sweep of its namespace, even if no pod changes.
@@ -133,7 +153,11 @@ pub(crate) async fn lead(
         let sweep_due = async {
             tokio::time::sleep_until(next_sweep).await;
             let limit = until_next_expiry(&deleted).unwrap_or(RESYNC);
-            let _ = tokio::time::timeout(limit, pod_changes.changed()).await;
+            tokio::select! { biased;
+                _ = claim_changes.changed() => devices_changed = true,
+                _ = class_changes.changed() => devices_changed = true,
+                _ = tokio::time::timeout(limit, pod_changes.changed()) => {}
+            }
         };
         let wake = if done { full } else { tokio::time::Instant::now() + RETRY };
         tokio::select! { biased;
@@ -225,7 +249,9 @@ async fn recount(
         }
     }
     let counted = objects.iter().map(|(kind, object)| (*kind, object));
-    let used = quota::calculate_usage(quota, counted, Timestamp::now());
+    let devices = CachedDevices { caches: &state.caches, sees_rivals: true };
+    let context = UsageContext { now: Timestamp::now(), devices: Some(&devices) };
+    let used = quota::calculate_usage(quota, counted, context);
     let updated = with_status(quota, &used);
     if updated["status"] == quota["status"] {
         return Ok(());

@@ -1,7 +1,10 @@
 //! Resource quotas with concurrent writers.
 
+use std::time::Duration;
+
 use http::StatusCode;
 use kontiki_json::{Value, json};
+use kontiki_testkit::eventually;
 
 use crate::support::{CONFIG_MAPS, Caller, Cluster, config_map};
 
@@ -23,6 +26,65 @@ async fn quota(admin: &Caller, name: &str, hard: Value) {
 
 async fn used(admin: &Caller, name: &str) -> Value {
     admin.get(&format!("{QUOTAS}/{name}")).await.ok()["status"]["used"].clone()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn device_counts_once_as_an_extended_resource_however_it_is_requested() {
+    const CLAIMS: &str = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims";
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let class = json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": "a.io/gpu"}});
+    admin.create("/apis/resource.k8s.io/v1/deviceclasses", &class).await.ok();
+    let names = ["requests.a.io/gpu", "requests.deviceclass.resource.kubernetes.io/gpu"];
+    quota(&admin, "gpus", json!({(names[0]): "6", (names[1]): "6"})).await;
+    let usage =
+        |explicit: &str, implicit: &str| json!({(names[0]): explicit, (names[1]): implicit});
+    let claim = |metadata: Value, count: i64| {
+        let request = json!({"name": "r", "exactly": {"deviceClassName": "gpu", "count": count}});
+        json!({"metadata": metadata, "spec": {"devices": {"requests": [request]}}})
+    };
+
+    let account = json!({"metadata": {"name": "default"}});
+    admin.create("/api/v1/namespaces/default/serviceaccounts", &account).await.ok();
+    let limits = json!({"a.io/gpu": "1", "deviceclass.resource.kubernetes.io/gpu": "2"});
+    let container = json!({"name": "c", "image": "i", "resources": {"limits": limits}});
+    let spec = json!({"containers": [container]});
+    let pod = admin.create(PODS, &json!({"metadata": {"name": "p"}, "spec": spec})).await.ok();
+    assert_eq!(used(&admin, "gpus").await, usage("1", "2"));
+    let owner = json!({
+        "apiVersion": "v1", "kind": "Pod", "name": "p", "uid": pod["metadata"]["uid"],
+        "controller": true,
+    });
+    let annotations = json!({"resource.kubernetes.io/extended-resource-claim": "true"});
+    let of_pod =
+        |name: &str| json!({"name": name, "annotations": annotations, "ownerReferences": [owner]});
+    admin.create(CLAIMS, &claim(of_pod("first"), 3)).await.ok();
+    assert_eq!(used(&admin, "gpus").await, usage("3", "3"));
+    admin.create(CLAIMS, &claim(json!({"name": "plain"}), 1)).await.ok();
+    assert_eq!(used(&admin, "gpus").await, usage("4", "4"));
+    let refusal = admin.create(CLAIMS, &claim(of_pod("second"), 3)).await.refusal();
+    assert!(refusal.contains("exceeded quota: gpus, requested: requests.a.io/gpu=3,"), "{refusal}");
+
+    let mut empty = claim(of_pod("empty"), 1);
+    empty["spec"] = json!({});
+    admin.create(CLAIMS, &empty).await.ok();
+    let is_doubled = async || used(&admin, "gpus").await == usage("5", "6");
+    eventually("no claim is excused", Duration::from_secs(20), is_doubled).await.unwrap();
+    let disown = json!({"metadata": {"ownerReferences": null}});
+    assert_eq!(admin.merge(&format!("{CLAIMS}/first"), &disown).await.code, 403);
+    admin.delete(&format!("{CLAIMS}/empty")).await.ok();
+    let is_excused = async || used(&admin, "gpus").await == usage("4", "4");
+    eventually("the first claim is excused", Duration::from_secs(20), is_excused).await.unwrap();
+
+    admin.delete(&format!("{PODS}/p")).await.ok();
+    assert_eq!(used(&admin, "gpus").await, usage("4", "4"), "the claim still has the devices");
+    admin.delete(&format!("{CLAIMS}/first")).await.ok();
+    let after_removal = used(&admin, "gpus").await;
+    assert!(names.iter().all(|name| after_removal[*name] != "0"), "{after_removal}");
+    let is_recounted = async || used(&admin, "gpus").await == usage("1", "1");
+    eventually("only the plain claim counts", Duration::from_secs(20), is_recounted).await.unwrap();
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,7 +6,7 @@ use std::{
     sync::{Arc, OnceLock, Weak},
 };
 
-use kontiki_api::Object;
+use kontiki_api::{Object, quota::EXTENDED_RESOURCE_CLAIM};
 use parking_lot::{Mutex, RwLock};
 use prometheus::{
     GaugeVec, Opts,
@@ -16,7 +16,7 @@ use prometheus::{
 
 use crate::{
     cluster_cache::{ClusterCache, PersistentVolume, attributes_class, volume_mode},
-    resourceclaim::{EXTENDED_RESOURCE_CLAIM, POD_CLAIM_NAME, wants_admin_access},
+    resourceclaim::{POD_CLAIM_NAME, wants_admin_access},
 };
 
 const CLASS: &str = "storage_class";

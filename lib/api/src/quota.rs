@@ -18,6 +18,10 @@ use kontiki_json::{Map, Value};
 use crate::quantity::Quantity;
 
 pub use charge::{calculate_usage, charge};
+pub use devices::{
+    CLASS_PREFIX, DeviceObjects, EXTENDED_RESOURCE_CLAIM, is_extended_request,
+    limits_extended_resource,
+};
 pub use requirements::ComputeResources;
 
 /// Quantities by resource name.
@@ -26,6 +30,20 @@ pub type ResourceList = BTreeMap<String, Quantity>;
 /// Resources of the core group that quotas can also limit without `count/`.
 const LEGACY_COUNT_NAMES: [&str; 4] =
     ["configmaps", "replicationcontrollers", "resourcequotas", "secrets"];
+
+/// What the usage of an object depends on, besides the object.
+#[derive(Clone, Copy)]
+pub struct UsageContext<'a> {
+    pub now: Timestamp,
+    /// Without them, a ResourceClaim uses no extended resources.
+    pub devices: Option<&'a dyn DeviceObjects>,
+}
+
+impl From<Timestamp> for UsageContext<'_> {
+    fn from(now: Timestamp) -> Self {
+        UsageContext { now, devices: None }
+    }
+}
 
 /// Computes the usage of one resource type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,16 +84,19 @@ impl Evaluator<'_> {
         }
     }
 
-    pub fn usage(self, object: &Value, now: Timestamp) -> ResourceList {
+    pub fn usage<'a>(self, object: &Value, context: impl Into<UsageContext<'a>>) -> ResourceList {
+        let context = context.into();
         let mut usage = ResourceList::from([(self.count_name(), Quantity::from_units(1))]);
         match (self.group, self.resource) {
-            ("", "pods") => pods::add_usage(object, now, &mut usage),
+            ("", "pods") => pods::add_usage(object, context.now, &mut usage),
             ("", "services") => services(object, &mut usage),
             ("", "persistentvolumeclaims") => storage::add_usage(object, &mut usage),
             ("", resource) if LEGACY_COUNT_NAMES.contains(&resource) => {
                 usage.insert(resource.to_owned(), Quantity::from_units(1));
             }
-            ("resource.k8s.io", "resourceclaims") => devices::add_usage(object, &mut usage),
+            ("resource.k8s.io", "resourceclaims") => {
+                devices::add_usage(object, context, &mut usage)
+            }
             _ => {}
         }
         usage

@@ -7,6 +7,7 @@ use kontiki_api::{
     k8s_openapi::api::resource::v1::{
         AllocatedDeviceStatus, ResourceClaim, ResourceClaimConsumerReference,
     },
+    quota::EXTENDED_RESOURCE_CLAIM,
 };
 use kontiki_json::{Value, json};
 
@@ -15,9 +16,6 @@ use super::{
     requests::{Config, Constraint, Request, read_config, read_constraint},
 };
 use crate::volumes::objects::revision;
-
-/// Set on claims that the scheduler makes for extended resources.
-pub const EXTENDED_RESOURCE_CLAIM: &str = "resource.kubernetes.io/extended-resource-claim";
 
 #[derive(Clone, Debug, Default)]
 pub struct Claim {

@@ -1,15 +1,16 @@
 //! Extended resources whose devices come from DRA drivers: the scheduler makes a claim for them.
 //!
 //! A DeviceClass provides the extended resource that it names, and one with its own name after
-//! [`CLASS_PREFIX`](crate::resources::CLASS_PREFIX). On nodes where a device plugin has the resource,
+//! [`CLASS_PREFIX`](kontiki_api::quota::CLASS_PREFIX). On nodes where a device plugin has the resource,
 //! no claim is needed.
 
 use std::sync::Arc;
 
+use kontiki_api::quota::EXTENDED_RESOURCE_CLAIM;
 use kontiki_json::{Value, json};
 
 use super::{
-    claims::{Claim, EXTENDED_RESOURCE_CLAIM},
+    claims::Claim,
     requests::{Alternative, Class, Count, Request},
 };
 use crate::pod::{ContainerRequests, PodInfo};

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use kontiki_json::Value;
 
-use super::{Evaluator, ResourceList, in_scope, matches, parse_list, pods};
+use super::{Evaluator, ResourceList, UsageContext, in_scope, matches, parse_list, pods};
 use crate::{meta, quantity::Quantity};
 
 /// The `status.used` of a quota after a write that replaces `old` by `new`; `None` if it does not
@@ -11,13 +11,14 @@ use crate::{meta, quantity::Quantity};
 ///
 /// # Errors
 /// The message of kube-apiserver for a write that the quota does not allow.
-pub fn charge(
+pub fn charge<'a>(
     quota: &Value,
     evaluator: Evaluator<'_>,
     new: Option<&Value>,
     old: Option<&Value>,
-    now: Timestamp,
+    context: impl Into<UsageContext<'a>>,
 ) -> Result<Option<ResourceList>, String> {
+    let context = context.into();
     let hard = parse_list(&quota["status"]["hard"]);
     let counts = |object: &&Value| matches(quota, evaluator, object);
     let (new_counted, old_counted) = (new.filter(counts), old.filter(counts));
@@ -26,7 +27,7 @@ pub fn charge(
     }
     let used = parse_list(&quota["status"]["used"]);
     let usage = |object: Option<&Value>| {
-        let mut usage = object.map(|object| evaluator.usage(object, now)).unwrap_or_default();
+        let mut usage = object.map(|object| evaluator.usage(object, context)).unwrap_or_default();
         usage.retain(|name, _| hard.contains_key(name));
         usage
     };
@@ -129,8 +130,9 @@ fn increase(more: &ResourceList, less: &ResourceList) -> ResourceList {
 pub fn calculate_usage<'a>(
     quota: &Value,
     objects: impl Iterator<Item = (Evaluator<'a>, &'a Value)>,
-    now: Timestamp,
+    context: impl Into<UsageContext<'a>>,
 ) -> ResourceList {
+    let context = context.into();
     let hard = parse_list(&quota["spec"]["hard"]);
     let mut used: ResourceList =
         hard.keys().map(|name| (name.clone(), Quantity::default())).collect();
@@ -138,7 +140,7 @@ pub fn calculate_usage<'a>(
         if !hard.keys().any(|name| evaluator.tracks(name)) || !in_scope(quota, evaluator, object) {
             continue;
         }
-        for (name, amount) in evaluator.usage(object, now) {
+        for (name, amount) in evaluator.usage(object, context) {
             if let Some(sum) = used.get_mut(&name) {
                 *sum += amount;
             }

@@ -3,12 +3,12 @@
 use jiff::Timestamp;
 use kontiki_json::Value;
 
-use super::{ComputeResources, ResourceList, is_extended_resource};
+use super::{CLASS_PREFIX, ComputeResources, ResourceList, is_extended_resource};
 use crate::{meta, quantity::Quantity};
 
 const COMPUTE: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 const HUGE_PAGES: &str = "hugepages-";
-const REQUESTS: &str = "requests.";
+pub(super) const REQUESTS: &str = "requests.";
 
 pub(super) fn tracks(name: &str) -> bool {
     let compute = |name: &str| COMPUTE.contains(&name);
@@ -18,11 +18,13 @@ pub(super) fn tracks(name: &str) -> bool {
     if name.strip_prefix("limits.").is_some_and(compute) {
         return true;
     }
-    name.strip_prefix(REQUESTS).is_some_and(|rest| {
-        compute(rest)
-            || rest.starts_with(HUGE_PAGES)
-            || (rest.contains('/') && !rest.contains("kubernetes.io/"))
-    })
+    name.strip_prefix(REQUESTS)
+        .is_some_and(|rest| compute(rest) || rest.starts_with(HUGE_PAGES) || is_device(rest))
+}
+
+/// Whether a name is an extended resource, or that of a DeviceClass.
+pub(super) fn is_device(name: &str) -> bool {
+    is_extended_resource(name) || name.starts_with(CLASS_PREFIX)
 }
 
 /// Adds the usage of a pod. A terminated pod, or one whose grace period has expired, has none.
@@ -39,7 +41,7 @@ fn add_compute(requirements: &ComputeResources, usage: &mut ResourceList) {
         if COMPUTE.contains(&name.as_str()) || name.starts_with(HUGE_PAGES) {
             usage.insert(name.clone(), *amount);
             usage.insert(format!("{REQUESTS}{name}"), *amount);
-        } else if is_extended_resource(name) {
+        } else if is_device(name) {
             usage.insert(format!("{REQUESTS}{name}"), *amount);
         }
     }
