@@ -29,6 +29,9 @@ pub struct Options {
     /// The tests, as a label filter of Ginkgo
     #[arg(long, default_value = "Conformance")]
     labels: String,
+    /// A further flag for the servers, such as --server-flag=--load-balancer-pool=10.99.0.192/27
+    #[arg(long = "server-flag", value_name = "FLAG")]
+    server_flags: Vec<String>,
     /// Further arguments for Ginkgo, such as --focus=DNS
     #[arg(last = true)]
     ginkgo: Vec<String>,
@@ -43,7 +46,8 @@ pub fn run(options: &Options) -> Result<bool> {
     }
     fs::create_dir_all(&options.results).context("--results")?;
     let results = options.results.canonicalize()?;
-    let builder = Cluster::builder().servers(3).workers(2);
+    let server_flags = Vec::from_iter(options.server_flags.iter().map(String::as_str));
+    let builder = Cluster::builder().servers(3).workers(2).server_flags(&server_flags);
     let command = |cluster: &Cluster| Ok(ginkgo(cluster, options, &programs, &results));
     let (passed, log) = suite::run("e2e", builder, &options.images, &results, command)?;
     let start = log.rfind("\nSummarizing ").or_else(|| log.rfind("\nRan "));
@@ -71,6 +75,7 @@ fn ginkgo(cluster: &Cluster, options: &Options, programs: &Path, results: &Path)
             "--disable-log-dump",
             "--cluster-ip-range=10.42.0.0/16",
         ])
+        .arg(format!("--num-nodes={}", cluster.workers().len()))
         .arg(format!("--kubeconfig={}", kubeconfig.display()))
         .arg(format!("--kubectl-path={}", programs.join("kubectl").display()));
     command
