@@ -9,6 +9,7 @@ mod conversion_gate;
 mod default_ingress_class;
 mod default_toleration_seconds;
 mod device_access;
+mod dns_address;
 mod dns_settings;
 mod images;
 mod limit_ranger;

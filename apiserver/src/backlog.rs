@@ -64,6 +64,10 @@ impl Backlog {
     pub(crate) fn delay(&self) -> Duration {
         self.0.lock().sample()
     }
+
+    pub(crate) fn unanswered(&self) -> usize {
+        self.0.lock().unanswered.len()
+    }
 }
 
 /// Keeps a request in the backlog until it is dropped.

@@ -28,6 +28,8 @@ pub struct Options {
     pub service_cidrs: Vec<IpNet>,
     /// Whether the built-in DNS is enabled, so that its settings are checked.
     pub has_dns: bool,
+    /// The addresses to which pods send their queries, whoever answers there.
+    pub dns_addresses: Vec<IpAddr>,
     /// Whether the built-in Ingress is enabled, and so gets an IngressClass.
     pub has_ingress: bool,
     /// Whether local volumes are enabled, and so get a StorageClass.
@@ -110,6 +112,7 @@ impl Options {
             name: name.to_owned(),
             prefix: crate::storage::DEFAULT_PREFIX.to_owned(),
             has_dns: true,
+            dns_addresses: vec![[10, 43, 0, 10].into()],
             has_ingress: true,
             has_local_volumes: true,
             service_cidrs: vec!["10.43.0.0/16".parse().expect("a range")],

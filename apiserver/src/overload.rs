@@ -15,7 +15,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use kontiki_api::Status;
 use kontiki_base::tasks::Tasks;
 use kontiki_raft::{Store, UsualFsync};
@@ -32,6 +31,12 @@ const BUSY: Duration = Duration::from_millis(400);
 const TARGET: Duration = Duration::from_millis(800);
 /// The delay of nodes' requests from which they are given no further pods.
 const SWAMPED: Duration = Duration::from_secs(2);
+/// From this many unanswered requests of controllers and scheduler, their delay counts in full.
+const FULL_BACKLOG: usize = 256;
+/// This share of their delay beyond [`BUSY`] always counts, so that 1.6 s reach the [`TARGET`].
+const SHARE_MIN: f64 = 1.0 / 3.0;
+/// A Job's wait in its queue counts this much less than that of a request, so that a burst passes.
+const JOB_WAIT_DIVISOR: u32 = 5;
 /// A write waits for the fsync that is under way, and then for its own.
 const FSYNCS_PER_WRITE: u32 = 2;
 /// Slower fsyncs count as delay, because they may be slow for the very reason that much is written.
@@ -52,13 +57,19 @@ static HELD: LazyLock<IntCounterVec> = LazyLock::new(|| {
     .expect("the name is free")
 });
 
+type JobWait = Box<dyn Fn() -> Duration + Send + Sync>;
+
 pub(crate) struct Overload {
     clock: RunningClock,
     usual_fsync: OnceLock<UsualFsync>,
     nodes: Backlog,
     components: Backlog,
+    /// The controller of Jobs has too few requests under way to show its backlog by them.
+    job_wait: OnceLock<JobWait>,
     leader: LeaderDelay,
     turns: Turns,
+    /// The queue of Jobs also grows while one namespace's webhook hangs, so it paces nothing else.
+    job_turns: Turns,
     waiting_events: Places<()>,
     event_refused: Mutex<Option<Instant>>,
 }
@@ -70,8 +81,10 @@ impl Overload {
             usual_fsync: OnceLock::new(),
             nodes: Backlog::new(&clock),
             components: Backlog::new(&clock),
+            job_wait: OnceLock::new(),
             leader: LeaderDelay::default(),
             turns: Turns::new(&clock),
+            job_turns: Turns::new(&clock),
             waiting_events: Places::new(),
             event_refused: Mutex::default(),
             clock,
@@ -87,12 +100,17 @@ impl Overload {
         leader::share(self, store, tasks);
     }
 
+    pub(crate) fn count_job_wait(&self, wait: JobWait) {
+        self.job_wait.get_or_init(|| wait);
+    }
+
     /// Returns whether a request goes on at once. The cluster's own work then counts as backlog while
     /// its `seat` exists.
     pub(crate) fn enter(&self, work: Work, seat: &SharedSeat) -> bool {
         match work {
             Work::Event => return self.takes_events(),
             Work::PodChange => return self.turns.passes_freely(self.delay()),
+            Work::NewJob => return self.job_turns.passes_freely(self.delay_for_jobs()),
             Work::Binding if self.nodes.delay() >= SWAMPED => return false,
             Work::Binding | Work::OfComponent => seat.hold_entry(self.components.enter()),
             Work::OfNode => seat.hold_entry(self.nodes.enter()),
@@ -100,12 +118,13 @@ impl Overload {
         true
     }
 
-    /// Makes a request wait that could not [enter](Overload::enter).
+    /// Makes a request wait that could not [enter](Overload::enter). `is_exempt` receives the body, and
+    /// tells whether that spares the request its wait.
     pub(crate) async fn hold(
         &self,
         work: Work,
         user: &str,
-        body: impl Future<Output = Result<Bytes, Status>>,
+        is_exempt: impl Future<Output = Result<bool, Status>>,
     ) -> Result<(), Status> {
         let (label, is_served) = match work {
             Work::OfNode | Work::OfComponent => return Ok(()),
@@ -115,18 +134,29 @@ impl Overload {
             }
             Work::Event => match self.waiting_events.take(user) {
                 Some(_place) => {
-                    if is_warning(&body.await?) {
+                    if is_exempt.await? {
                         return Ok(());
                     }
                     ("event", self.hold_event().await)
                 }
                 None => ("event", false),
             },
-            Work::PodChange => ("pod-change", self.turns.wait(user, body, || self.delay()).await?),
+            Work::PodChange => {
+                ("pod-change", self.turns.wait(user, is_exempt, || self.delay()).await?)
+            }
+            Work::NewJob => {
+                let delay = || self.delay_for_jobs();
+                ("job", self.job_turns.wait(user, is_exempt, delay).await?)
+            }
         };
         HELD.with_label_values(&[label, if is_served { "served" } else { "refused" }]).inc();
-        let message = "the cluster is overloaded and first finishes the pods that it has begun; \
-                       try again with fewer requests at a time";
+        let message = if work == Work::NewJob {
+            "the cluster is overloaded, or many Jobs wait for their controller, such as behind a \
+             webhook that hangs; try again with fewer requests at a time"
+        } else {
+            "the cluster is overloaded and first finishes the pods that it has begun; try again \
+             with fewer requests at a time"
+        };
         // With `Retry-After`, clients would send each request ten more times and prolong the overload.
         if is_served { Ok(()) } else { Err(Status::too_many_requests(message, 0)) }
     }
@@ -156,19 +186,30 @@ impl Overload {
     fn own_delay(&self) -> Duration {
         let fsync = self.usual_fsync.get().map_or(Duration::ZERO, UsualFsync::get);
         let unavoidable = FSYNCS_PER_WRITE * fsync.min(USUAL_FSYNC_MAX);
-        self.nodes.delay().max(self.components.delay()).saturating_sub(unavoidable)
+        let of_nodes = self.nodes.delay().saturating_sub(unavoidable);
+        let of_components = self.components.delay().saturating_sub(unavoidable);
+        of_nodes.max(weigh(of_components, self.components.unanswered()))
+    }
+
+    fn own_job_delay(&self) -> Duration {
+        self.job_wait.get().map_or(Duration::ZERO, |wait| wait() / JOB_WAIT_DIVISOR)
     }
 
     /// Other followers do not count, so that one sick server cannot slow down the cluster.
     fn delay(&self) -> Duration {
-        self.own_delay().max(self.leader.get())
+        self.own_delay().max(self.leader.get().of_requests)
+    }
+
+    fn delay_for_jobs(&self) -> Duration {
+        self.delay().max(self.own_job_delay()).max(self.leader.get().of_jobs)
     }
 }
 
-/// An Event's type is plain text in all encodings, and decoding would cost what is to be saved.
-fn is_warning(event: &[u8]) -> bool {
-    const WARNING: &[u8] = b"Warning";
-    event.windows(WARNING.len()).any(|word| word == WARNING)
+/// Shortens the delay of components that have few requests under way. A slow server needs over a second
+/// for one write of each worker. Pacing that away would only keep the workers from merging changes.
+fn weigh(delay: Duration, unanswered: usize) -> Duration {
+    let share = (unanswered as f64 / FULL_BACKLOG as f64).clamp(SHARE_MIN, 1.0);
+    delay.min(BUSY) + delay.saturating_sub(BUSY).mul_f64(share)
 }
 
 /// Returns whether a condition holds within `limit`.

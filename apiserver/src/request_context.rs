@@ -70,6 +70,8 @@ pub struct RequestContext {
     pub info: RequestInfo,
     /// The user: authenticated, then possibly impersonated.
     pub user: Arc<UserInfo>,
+    /// Whether an earlier stage has found that the user may do this, with no wait since.
+    pub is_allowed: bool,
     /// The resource of the request; set by the `route` stage.
     pub resource: Option<Arc<Resource>>,
     /// For the `Warning` header.
@@ -98,6 +100,7 @@ impl RequestContext {
             query: Query::default(),
             info: RequestInfo::default(),
             user: Arc::new(UserInfo::anonymous()),
+            is_allowed: false,
             resource: None,
             warnings: Vec::new(),
             annotations: Arc::default(),

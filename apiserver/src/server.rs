@@ -175,6 +175,11 @@ impl ApiServer {
         self.state.overload.start(store, tasks);
     }
 
+    /// Makes this server slow its clients down also while many Jobs `wait` for their controller.
+    pub fn count_job_wait(&self, wait: impl Fn() -> std::time::Duration + Send + Sync + 'static) {
+        self.state.overload.count_job_wait(Box::new(wait));
+    }
+
     /// The keys of service account tokens.
     pub fn token_keys(&self) -> TokenKeys {
         self.state.authenticator.tokens.clone()

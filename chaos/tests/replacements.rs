@@ -84,6 +84,29 @@ fn components_are_disabled_and_enabled_under_running_pods() -> Result<()> {
 }
 
 #[test]
+fn the_built_in_dns_yields_to_a_service_at_its_address() -> Result<()> {
+    Cluster::builder().workers(2).start()?.run(async |cluster| {
+        cluster.apply(WEB)?;
+        until(cluster, "all is built in", || check_demo(cluster)).await?;
+        let has_own_service =
+            || cluster.kontiki(&["get", "service", "kube-dns", "-n", "kube-system"]);
+        has_own_service()?;
+
+        let web = text(&items(cluster, "services", "demo")?[0]["spec"]["clusterIP"])?.parse()?;
+        let manifest = include_str!("replacements/dns.yaml").replace("kube-dns", "coredns");
+        cluster.apply(&manifest.replace("@ADDRESS@", &serve_dns(cluster, web)?))?;
+        for pod in &items(cluster, "pods", "demo")? {
+            until(cluster, "the other DNS answers", || get(cluster, pod, "own")).await?;
+        }
+        ensure!(has_own_service().is_err(), "two Services have one address");
+
+        cluster.kontiki(&["delete", "service", "coredns", "-n", "kube-system"])?;
+        until(cluster, "our Service is back", has_own_service).await?;
+        until(cluster, "our DNS is back", || check_demo(cluster)).await
+    })
+}
+
+#[test]
 fn outside_containerd_gets_the_pod_network() -> Result<()> {
     let endpoint = "--container-runtime-endpoint=/run/containerd/containerd.sock";
     let cluster = Cluster::builder().workers(1).node_flags(&[endpoint]).build()?;

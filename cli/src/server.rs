@@ -410,6 +410,7 @@ fn api_options(
     let mut options = kontiki_apiserver::Options {
         service_cidrs: cluster.service_cidr.clone(),
         has_dns: cluster.runs(kontiki_config::Component::Dns),
+        dns_addresses: cluster.cluster_dns.clone(),
         has_ingress: cluster.runs(kontiki_config::Component::Ingress),
         node_ports: range.first..=range.last,
         is_worker: config.with_agent,

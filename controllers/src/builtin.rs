@@ -3,10 +3,10 @@
 use crate::{
     Options, attachdetach, bootstrapsigner, certificates, clusterroleaggregation,
     controller::Controller, cronjob, daemonset, defaultclass, deployment, devicetainteviction,
-    disruption, endpoints, endpointslice, ephemeralvolume, fencing, garbagecollector,
+    disruption, dnsservice, endpoints, endpointslice, ephemeralvolume, fencing, garbagecollector,
     horizontalpodautoscaler, ingress, job, loadbalancer, namespace, nodeipam, nodelifecycle,
-    persistentvolume, podgc, protection, replicaset, resourceclaim, respread, serviceaccount,
-    serviceaddresses, statefulset, tokencleaner, ttlafterfinished, volumeexpansion,
+    persistentvolume, podgc, protection, replicaset, resourceclaim, resourcemetrics, respread,
+    serviceaccount, serviceaddresses, statefulset, tokencleaner, ttlafterfinished, volumeexpansion,
 };
 
 /// All controllers, in alphabetical order of their names.
@@ -24,6 +24,7 @@ pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
         Box::new(devicetainteviction::DeviceTaintEviction),
         Box::new(disruption::DisruptionController),
         Box::new(disruption::StalePodDisruption),
+        Box::new(dnsservice::DnsServiceController::new(options)),
         Box::new(endpoints::EndpointsController),
         Box::new(endpointslice::EndpointSliceController),
         Box::new(endpoints::EndpointSliceMirroring),
@@ -48,6 +49,7 @@ pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
         Box::new(podgc::PodGarbageCollector::new(options)),
         Box::new(replicaset::ReplicaSetController),
         Box::new(replicaset::ReplicationManager),
+        Box::new(resourcemetrics::ResourceMetricsController),
         Box::new(resourceclaim::PodClaims),
         Box::new(resourceclaim::ClaimReservations),
         Box::new(serviceaccount::RootCaPublisher::new(options)),

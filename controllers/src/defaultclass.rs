@@ -3,8 +3,11 @@
 //! The newest default wins anyway, but two marks confuse people and tools. The mark is removed and not
 //! set to `false`, so that any value which a user sets afterwards shows as a decision, and stays.
 
-use kontiki_annotations::DEFAULT_YIELDED as YIELDED;
-use kontiki_api::{Object, ingress, local_volumes};
+use kontiki_api::{
+    Object,
+    default_class::{INGRESS_MARK, STORAGE_MARK, YIELDED},
+    ingress, local_volumes,
+};
 use kontiki_json::json;
 
 use crate::{
@@ -12,9 +15,6 @@ use crate::{
     cluster_cache::{Change, ClusterCache, Key},
     controller::{Controller, Keys},
 };
-
-const STORAGE_MARK: &str = "storageclass.kubernetes.io/is-default-class";
-const INGRESS_MARK: &str = "ingressclass.kubernetes.io/is-default-class";
 
 pub(crate) struct DefaultClassController;
 
@@ -58,7 +58,7 @@ fn plan_storage_class(cache: &ClusterCache, key: &Key) -> Option<Action> {
 fn plan_ingress_class(cache: &ClusterCache, key: &Key) -> Option<Action> {
     let own = cache.ingress_classes.get(key).filter(|class| ingress::is_ours(class))?;
     let classes = cache.ingress_classes.iter().map(|class| &**class);
-    let defaults = classes.filter(|class| annotation(*class, INGRESS_MARK) == Some("true"));
+    let defaults = classes.filter(|class| class.annotation(INGRESS_MARK) == Some("true"));
     move_mark(&**own, INGRESS_MARK, defaults)
 }
 
@@ -70,8 +70,8 @@ fn move_mark<'a, T: Object>(
     let created = |class: &T| class.metadata().creation_timestamp.as_ref().map(|time| time.0);
     // The manifests of a new cluster may be applied in the same second as the built-in classes.
     let rival = defaults.find(|class| class.name() != own.name() && created(class) >= created(own));
-    let has_yielded = annotation(own, YIELDED).is_some();
-    let (annotations, note) = match (annotation(own, mark), has_yielded, rival) {
+    let has_yielded = own.annotation(YIELDED).is_some();
+    let (annotations, note) = match (own.annotation(mark), has_yielded, rival) {
         (Some("true"), false, Some(rival)) => {
             let message = format!("This class is not the default while {} is.", rival.name());
             let note = EventNote::normal(own, "DefaultYielded", message);
@@ -88,10 +88,6 @@ fn move_mark<'a, T: Object>(
     };
     let patch = Action::patch_object(own, &json!({ "annotations": annotations }));
     Some(Action { on_success: note, ..patch })
-}
-
-fn annotation<'a, T: Object>(class: &'a T, name: &str) -> Option<&'a str> {
-    class.metadata().annotations.as_ref()?.get(name).map(String::as_str)
 }
 
 #[cfg(test)]

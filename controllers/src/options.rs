@@ -4,7 +4,7 @@ mod address_range;
 mod autoscaler;
 mod keys;
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, net::IpAddr, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
 use kontiki_base::pki::LEAF_LIFETIME;
@@ -61,6 +61,10 @@ pub struct Options {
     pub node_cidr_mask_size_ipv6: u8,
     /// `--service-cluster-ip-range`: never given to nodes.
     pub service_cluster_ip_ranges: Vec<IpNet>,
+    /// The addresses of the built-in DNS; empty if it is disabled.
+    pub dns_addresses: Vec<IpAddr>,
+    /// Whether the cluster version allows the Service `kube-dns`.
+    pub dns_service_gate: VersionGate,
     /// Addresses for Services of type LoadBalancer. If empty, the Services use the nodes'
     /// addresses.
     pub load_balancer_pool: Vec<AddressRange>,
@@ -133,6 +137,8 @@ impl Default for Options {
             node_cidr_mask_size_ipv4: 24,
             node_cidr_mask_size_ipv6: 64,
             service_cluster_ip_ranges: vec!["10.43.0.0/16".parse().expect("a valid range")],
+            dns_addresses: Vec::new(),
+            dns_service_gate: VersionGate::new(|| false),
             load_balancer_pool: Vec::new(),
             virtual_api_address: None,
             keys: watch::channel(ClusterKeys::default()).1,
@@ -157,6 +163,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("deployment", "deployment-controller"),
     ("device-taint-eviction", "device-taint-eviction-controller"),
     ("disruption", "disruption-controller"),
+    ("dns-service", "dns-service-controller"),
     ("endpoint", "endpoints-controller"),
     ("endpointslice", "endpointslice-controller"),
     ("endpointslicemirroring", "endpointslice-mirroring-controller"),
@@ -177,6 +184,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("podgc", "pod-garbage-collector-controller"),
     ("replicaset", "replicaset-controller"),
     ("replicationcontroller", "replicationcontroller-controller"),
+    ("resource-metrics", "resource-metrics-controller"),
     ("resource-claim-controller", "resourceclaim-controller"),
     ("root-ca-cert-publisher", "root-ca-certificate-publisher-controller"),
     ("servicecidr", "service-cidr-controller"),

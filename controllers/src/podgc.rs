@@ -16,11 +16,15 @@ use crate::{
     action::{Action, Concurrency, Context, Count, Plan, Target},
     cluster_cache::{CachedPod, Change, ClusterCache, Key, Kind},
     controller::{Controller, Keys},
+    garbagecollector::FOREGROUND,
     nodes, pods,
 };
 
 /// The reason for pods whose Node was deleted.
 const ORPHANED: &str = "orphaned";
+/// How long a pod that is deleted in the foreground keeps its phase. Kubernetes looks for such pods
+/// only this often, so their owners expect them to vanish, and not to fail first.
+const COLLECTION_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) struct PodGarbageCollector {
     options: Options,
@@ -109,11 +113,7 @@ pub(crate) fn plan(
 ) -> Plan {
     let Some(pod) = cache.pods.get(key) else { return Plan::nothing("it does not exist") };
     let Some(name) = pod.bound_node() else {
-        return if pod.is_deleting() {
-            force(pod, "unscheduled", context)
-        } else {
-            Plan::nothing("it has no node yet")
-        };
+        return plan_unscheduled(pod, context);
     };
     if let Some(node) = node_of(cache, pod) {
         let abandoned =
@@ -142,6 +142,20 @@ pub(crate) fn plan(
         Some(remaining) if !remaining.is_zero() => wait(remaining),
         _ => force(pod, ORPHANED, context),
     }
+}
+
+fn plan_unscheduled(pod: &CachedPod, context: Context<'_>) -> Plan {
+    let Some(deleted) = &pod.metadata.deletion_timestamp else {
+        return Plan::nothing("it has no node yet");
+    };
+    let age = context.now.duration_since(deleted.0).unsigned_abs();
+    let is_collected = pod.metadata.finalizers.iter().flatten().any(|name| name == FOREGROUND);
+    if is_collected && age < COLLECTION_MAX {
+        let mut plan = Plan::nothing("the garbage collector is about to remove it");
+        plan.recheck(COLLECTION_MAX.saturating_sub(age));
+        return plan;
+    }
+    force(pod, "unscheduled", context)
 }
 
 fn wait(remaining: Duration) -> Plan {

@@ -39,10 +39,12 @@ impl Controller for ClaimProtection {
                     delta.new.filter(|claim| concerns(*claim, CLAIM)).map(Key::from_object),
                 );
             }
-            // A pod that was deleted or replaced may have been the last user.
+            // A pod that was shut down, deleted or replaced may have been the last user.
             Change::Pod(delta) => {
                 let (old, new) = (delta.old, delta.new);
-                let is_gone = new.is_none_or(|new| old.is_some_and(|old| old.uid() != new.uid()));
+                let is_gone = new.is_none_or(|new| {
+                    is_shut_down(new) || old.is_some_and(|old| old.uid() != new.uid())
+                });
                 let Some(pod) = old.filter(|_| is_gone) else { return };
                 let claims =
                     pod.claims.iter().map(|claim| Key::new(pod.namespace(), claim.name.as_str()));
@@ -205,10 +207,14 @@ fn claim_users(cache: &ClusterCache, claim: &PersistentVolumeClaim) -> Option<St
 }
 
 fn uses(pod: &CachedPod, claim: &PersistentVolumeClaim) -> bool {
-    pod.claims.iter().any(|used| {
-        used.name == claim.name()
-            && (!used.ephemeral || pods::is_controlled_by(claim.metadata(), pod.uid()))
-    })
+    // A pod that is deleted in the foreground stays until its ephemeral claims are gone.
+    let uses_own = !is_shut_down(pod) && pods::is_controlled_by(claim.metadata(), pod.uid());
+    pod.claims.iter().any(|used| used.name == claim.name() && (!used.ephemeral || uses_own))
+}
+
+/// Whether only finalizers keep a pod, because its kubelet has finished it or its deletion was forced.
+fn is_shut_down(pod: &CachedPod) -> bool {
+    pod.is_deleting() && pod.metadata.deletion_grace_period_seconds == Some(0)
 }
 
 fn classes_of_claim(claim: &PersistentVolumeClaim) -> Vec<&str> {

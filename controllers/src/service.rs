@@ -1,6 +1,10 @@
 //! All controllers of one process: informers run always, controllers act while this member leads.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use kontiki_base::tasks::{OnDrop, TaskKind, Tasks};
 use kontiki_client::{
@@ -14,7 +18,8 @@ use tokio::{sync::watch, time::Instant};
 use crate::{
     ClusterKeys, Options, builtin,
     cluster_cache::ClusterCache,
-    controller::Keys,
+    controller::{Controller, Keys},
+    job::JobController,
     runtime::{
         custom_informers::UsedDefinitions,
         findings,
@@ -27,6 +32,8 @@ use crate::{
 
 /// The Lease that names the leader.
 const LEASE: &str = "kube-controller-manager";
+/// So many Jobs may wait without being a backlog, as behind a few large ones or a slow webhook.
+const WAITING_JOBS_USUAL: usize = 255;
 
 /// All controllers of one process.
 pub struct Service {
@@ -36,13 +43,22 @@ pub struct Service {
     history: Arc<History>,
     used_definitions: UsedDefinitions,
     examine: Option<Examine>,
+    job_loop: Arc<RwLock<Weak<ControllerLoop>>>,
 }
 
 impl Service {
     /// Controllers that write through `client` while `leadership` has a fence.
     pub fn new(options: Options, client: Client, leadership: FenceReceiver) -> Service {
         let history = Arc::default();
-        Service { options, client, leadership, history, used_definitions: None, examine: None }
+        Service {
+            options,
+            client,
+            leadership,
+            history,
+            used_definitions: None,
+            examine: None,
+            job_loop: Arc::default(),
+        }
     }
 
     /// Limits custom resource informers to the CRDs in `used_definitions`. Each informer costs
@@ -59,6 +75,15 @@ impl Service {
     /// What the controllers did last; empty while this member does not lead.
     pub fn history(&self) -> Arc<History> {
         self.history.clone()
+    }
+
+    /// Returns a function that tells how far this member's controller is behind with a flood of Jobs.
+    pub fn job_wait(&self) -> impl Fn() -> Duration + Send + Sync + use<> {
+        let job_loop = self.job_loop.clone();
+        move || {
+            let jobs = job_loop.read().upgrade();
+            jobs.map_or(Duration::ZERO, |jobs| jobs.queue.wait_behind(WAITING_JOBS_USUAL))
+        }
     }
 
     /// Runs until the tasks are stopped. Informers start at once, so that the cache is complete when
@@ -87,6 +112,8 @@ impl Service {
             .into_iter()
             .map(|controller| Arc::new(ControllerLoop::new(controller)))
             .collect();
+        let job_loop = loops.iter().find(|one| one.controller.name() == JobController.name());
+        *self.job_loop.write() = job_loop.map(Arc::downgrade).unwrap_or_default();
         let loops = Arc::new(loops);
         let cache = Arc::new(RwLock::new(ClusterCache::default()));
         let mut informers = Informers {

@@ -77,7 +77,7 @@ impl Controller for AddressController {
 }
 
 /// The cluster IPs of a Service.
-fn addresses(service: &Service) -> Vec<String> {
+pub(crate) fn addresses(service: &Service) -> Vec<String> {
     let Some(spec) = &service.spec else { return Vec::new() };
     if spec.type_.as_deref() == Some("ExternalName") {
         return Vec::new();

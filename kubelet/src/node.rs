@@ -23,6 +23,7 @@ pub mod pinning;
 pub mod pressure;
 pub mod registration;
 pub mod resizable;
+mod resize_order;
 pub mod runtime_startup;
 pub mod shutdown;
 pub mod state;

@@ -141,6 +141,8 @@ pub struct Options {
     pub sysctls: Allowlist,
     pub node_labels: BTreeMap<String, String>,
     pub node_taints: Vec<Taint>,
+    /// Annotations with which the Node is created. A Node that exists does not get them.
+    pub first_annotations: BTreeMap<String, String>,
     pub cloud: CloudOptions,
     /// `kubeletVersion` of the node.
     pub version: String,
@@ -230,6 +232,7 @@ impl Options {
             sysctls: Allowlist::default(),
             node_labels: BTreeMap::new(),
             node_taints: Vec::new(),
+            first_annotations: BTreeMap::new(),
             cloud: CloudOptions::default(),
             version: kontiki_api::GIT_VERSION.to_owned(),
             log_size_max: 10 << 20,

@@ -4,6 +4,7 @@ use std::{
     fmt,
     net::{IpAddr, SocketAddr},
     sync::Arc,
+    time::Duration,
 };
 
 use futures::future::BoxFuture;
@@ -26,6 +27,8 @@ pub struct Withdrawn {
     pub confirmed: BoxFuture<'static, Vec<SocketAddr>>,
     /// Ends the wait, both for the confirmation and for the connections that exist.
     pub patience: BoxFuture<'static, ()>,
+    /// The time after which `patience` ends if no other node is behind.
+    pub usual_limit: Duration,
 }
 
 /// Prepares the network for a pod's addresses, which the kubelet knows before the API does. The

@@ -11,5 +11,6 @@ mod message;
 pub(crate) mod removal;
 pub mod server;
 pub mod settings;
+pub(crate) mod takeover;
 pub mod upstream;
 pub mod zone;

@@ -12,6 +12,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+use kontiki_api::dns_service::PROXY_NAME_LABEL;
 use kontiki_feed::EndpointSlice;
 
 pub use self::{
@@ -26,9 +27,6 @@ pub use self::{
 
 /// The default of `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const AFFINITY_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10_800);
-
-/// The label of services that another proxy handles.
-const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 
 /// The routes of one service on a node.
 pub fn routes(service: &Service, slices: &[Arc<EndpointSlice>], here: LocalNode<'_>) -> Vec<Route> {

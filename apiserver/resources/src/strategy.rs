@@ -11,6 +11,7 @@
 //!
 //! Strategies do no I/O: what they need is an argument ([`Context`], [`Allocator`]).
 
+use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
@@ -255,6 +256,8 @@ pub enum GracefulDeletion {
     /// a grace period of 0, which removes it unless it has finalizers. Its final state still has
     /// the timestamp.
     Period(i64),
+    /// Like a period of 0, for a pod whose containers may still run.
+    Forced,
 }
 
 /// A value that only one object in the cluster may have.
@@ -277,6 +280,10 @@ pub trait Allocator {
     fn node_port_range(&self) -> RangeInclusive<u16>;
     /// Whether a key is reserved, as far as this server knows. The transaction checks it again.
     fn is_reserved(&self, key: &str) -> bool;
+    /// Whether an address is given only to a Service that asks for it.
+    fn is_set_aside(&self, _address: IpAddr) -> bool {
+        false
+    }
     /// A random number below `bound`.
     fn random_below(&self, bound: u64) -> u64;
 }

@@ -1,6 +1,6 @@
 //! An Ingress that names no class gets the default one.
 
-use kontiki_api::{Status, meta};
+use kontiki_api::{Status, default_class::INGRESS_MARK, meta};
 
 use super::{Attributes, Operation, Plugin, newest_default};
 use crate::cluster_reader::ClusterReader;
@@ -21,8 +21,7 @@ impl Plugin for DefaultIngressClass {
         {
             return Ok(());
         }
-        let marks = ["ingressclass.kubernetes.io/is-default-class"];
-        if let Some(class) = newest_default(cluster, GROUP, "ingressclasses", &marks)
+        if let Some(class) = newest_default(cluster, GROUP, "ingressclasses", &[INGRESS_MARK])
             && let Some(spec) = attributes.object["spec"].as_object_mut()
         {
             spec.insert("ingressClassName".to_owned(), class.into());

@@ -6,7 +6,7 @@ use kontiki_resources::kinds::validate_toleration_lists;
 
 use super::{
     DynPlugin, backup_hooks, certificates, conversion_gate, default_ingress_class,
-    default_toleration_seconds, device_access, dns_settings, images, limit_ranger,
+    default_toleration_seconds, device_access, dns_address, dns_settings, images, limit_ranger,
     namespace_lifecycle, node_restriction, optional, owner_references, placement, pod_network,
     pod_resize, pod_security, pod_topology_labels, policy_params, priority, rbac_escalation,
     runtime_class, server_tokens, service_account, storage, taint_nodes_by_condition,
@@ -73,6 +73,7 @@ static PLUGINS: &[Registration] = &[
     enabled("", &backup_hooks::BackupHooks),
     enabled("", &volume_gate::VolumeGate),
     enabled("", &pod_network::PodNetwork),
+    enabled("", &dns_address::DnsAddress),
     enabled("", &dns_settings::DnsSettings),
     enabled("", &server_tokens::ServerTokens),
     enabled("", &upgrade_orders::UpgradeOrders),

@@ -1,6 +1,6 @@
 //! Defaults and restrictions for volumes and claims.
 
-use kontiki_api::{Status, meta, quantity::Quantity};
+use kontiki_api::{Status, default_class::STORAGE_MARKS, meta, quantity::Quantity};
 use kontiki_json::{Value, json};
 
 use super::{Attributes, Operation, Plugin, newest_default};
@@ -11,11 +11,7 @@ const CLAIMS: &str = "persistentvolumeclaims";
 
 /// The class of claims that name none.
 pub(crate) fn default_class(cluster: ClusterReader<'_>) -> Option<String> {
-    const DEFAULT: [&str; 2] = [
-        "storageclass.kubernetes.io/is-default-class",
-        "storageclass.beta.kubernetes.io/is-default-class",
-    ];
-    newest_default(cluster, GROUP, "storageclasses", &DEFAULT)
+    newest_default(cluster, GROUP, "storageclasses", &STORAGE_MARKS)
 }
 
 /// Sets the default StorageClass of claims.

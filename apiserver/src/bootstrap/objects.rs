@@ -2,7 +2,10 @@
 //! StorageClass of local volumes and the IngressClass of the nodes.
 
 use kontiki_access::flowcontrol::defaults;
-use kontiki_api::{ingress, local_volumes};
+use kontiki_api::{
+    default_class::{INGRESS_MARK, STORAGE_MARK},
+    ingress, local_volumes,
+};
 use kontiki_json::{Value, json};
 use kontiki_resources::kinds::priority_class::SYSTEM_PRIORITY_CLASSES;
 
@@ -108,7 +111,7 @@ fn storage_class(default_class: Option<&str>) -> Value {
         "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
         "metadata": {
             "name": local_volumes::STORAGE_CLASS,
-            "annotations": {"storageclass.kubernetes.io/is-default-class": is_default},
+            "annotations": {STORAGE_MARK: is_default},
         },
         "provisioner": local_volumes::PROVISIONER, "reclaimPolicy": "Delete",
         "volumeBindingMode": "WaitForFirstConsumer", "allowVolumeExpansion": true,
@@ -122,9 +125,7 @@ fn ingress_class(is_default: bool) -> Value {
         "apiVersion": "networking.k8s.io/v1", "kind": "IngressClass",
         "metadata": {
             "name": ingress::CLASS,
-            "annotations": {
-                "ingressclass.kubernetes.io/is-default-class": is_default.to_string(),
-            },
+            "annotations": {INGRESS_MARK: is_default.to_string()},
         },
         "spec": {"controller": ingress::CONTROLLER},
     })
@@ -147,9 +148,7 @@ mod tests {
 
     #[test]
     fn local_class_leaves_the_default_to_a_class_of_the_user() {
-        let is_default = |class: &Value| {
-            meta::annotation(class, "storageclass.kubernetes.io/is-default-class") == Some("true")
-        };
+        let is_default = |class: &Value| meta::annotation(class, STORAGE_MARK) == Some("true");
         assert!(is_default(&storage_class(None)));
         assert!(!is_default(&storage_class(Some("fast"))));
     }

@@ -26,7 +26,7 @@ async fn wait_of(overload: &Overload, work: Work, user: &str) -> Result<u64, u64
     if overload.enter(work, &SharedSeat::default()) {
         return Ok(0);
     }
-    let outcome = overload.hold(work, user, async { Ok(Bytes::new()) }).await;
+    let outcome = overload.hold(work, user, async { Ok(false) }).await;
     let seconds = started.elapsed().as_secs();
     outcome.map(|()| seconds).map_err(|_| seconds)
 }
@@ -39,8 +39,8 @@ fn only_what_begins_a_pod_or_is_dispensable_gives_way() {
     for (user, method, path, expected) in [
         (&admin, "DELETE", "/api/v1/namespaces/a/pods/b", Some(Work::PodChange)),
         (&admin, "POST", "/api/v1/namespaces/a/pods/b/eviction", Some(Work::PodChange)),
-        (&admin, "POST", "/apis/batch/v1/namespaces/a/jobs", Some(Work::PodChange)),
-        (&admin, "PATCH", "/apis/batch/v1/namespaces/a/jobs/new", Some(Work::PodChange)),
+        (&admin, "POST", "/apis/batch/v1/namespaces/a/jobs", Some(Work::NewJob)),
+        (&admin, "PATCH", "/apis/batch/v1/namespaces/a/jobs/new", Some(Work::NewJob)),
         (&admin, "PATCH", "/api/v1/namespaces/a/pods/new", Some(Work::PodChange)),
         (&admin, "PATCH", "/api/v1/namespaces/a/pods/b", None),
         (&admin, "PATCH", "/api/v1/namespaces/a/configmaps/new", None),
@@ -96,12 +96,41 @@ async fn a_server_that_is_often_stopped_paces_only_when_it_falls_behind() {
 #[tokio::test(start_paused = true)]
 async fn the_usual_time_of_the_disk_is_no_delay_up_to_a_limit() {
     let overload = Overload::new();
-    let _entries = congest(&overload.components, 20).await;
+    let _entries = congest(&overload.components, FULL_BACKLOG).await;
     let on_quick_disk = overload.delay();
     for (fsync, left_out) in [(200, 400), (5_000, 600)] {
         overload.usual_fsync.get_or_init(UsualFsync::default).set(Duration::from_millis(fsync));
         assert_eq!((on_quick_disk - overload.delay()).as_millis(), left_out);
     }
+}
+
+#[test]
+fn few_slow_writes_of_controllers_shed_events_at_once_but_are_paced_later() {
+    for (millis, unanswered, expected) in [
+        (300, 8, 300),
+        (400, 8, 400),
+        (1_900, 8, 900),
+        (1_200, 128, 800),
+        (800, 256, 800),
+        (900, 999, 900),
+    ] {
+        let delay = weigh(Duration::from_millis(millis), unanswered);
+        assert!(delay.abs_diff(Duration::from_millis(expected)).as_micros() == 0, "{delay:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_queue_of_jobs_paces_only_new_jobs() {
+    for (seconds, is_paced) in [(3, false), (4, true), (600, true)] {
+        let overload = Overload::new();
+        overload.count_job_wait(Box::new(move || Duration::from_secs(seconds)));
+        let enters = |work| overload.enter(work, &SharedSeat::default());
+        assert_eq!(!enters(Work::NewJob), is_paced);
+        assert!(enters(Work::PodChange) && enters(Work::Event));
+    }
+    let overload = Overload::new();
+    let _entries = congest(&overload.nodes, 20).await;
+    assert!(!overload.enter(Work::NewJob, &SharedSeat::default()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -164,7 +193,7 @@ async fn a_busy_server_writes_only_the_events_that_warn() {
     let mut flood = Vec::from_iter((0..WAITING_MAX).map(endless));
     flood.retain_mut(|request| request.now_or_never().is_none());
     assert_eq!(flood.len(), WAITING_MAX / 2);
-    let warning = async { Ok(Bytes::from(r#"{"type":"Warning"}"#)) };
+    let warning = async { Ok(true) };
     assert!(overload.hold(Work::Event, "", warning).now_or_never().unwrap().is_ok());
     assert_eq!(wait_of(&overload, Work::Event, "").await, Err(3));
     assert_eq!(wait_of(&overload, Work::Event, "").await, Err(0));

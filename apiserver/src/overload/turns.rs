@@ -87,17 +87,19 @@ impl Turns {
         self.pace.lock().applies(delay, self.clock.now())
     }
 
-    /// Receives a request's body and waits for a turn. Returns `false` if the request is refused.
-    pub(super) async fn wait<T, E>(
+    /// Waits for a turn, unless the request proves exempt. Returns `false` if it is refused.
+    pub(super) async fn wait<E>(
         &self,
         user: &str,
-        body: impl Future<Output = Result<T, E>>,
+        is_exempt: impl Future<Output = Result<bool, E>>,
         delay: impl Fn() -> Duration,
     ) -> Result<bool, E> {
         let Some(place) = self.places.take(user) else { return Ok(false) };
+        if is_exempt.await? {
+            return Ok(true);
+        }
         let line = place.of_user();
         line.count_waiting(place.taken_by_user());
-        body.await?;
         let turn = async {
             let _first_of_user = line.queue.lock().await;
             let _first_of_all = self.firsts.lock().await;

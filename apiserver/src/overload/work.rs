@@ -17,15 +17,18 @@ const POD_CONTROLLERS: [&str; 10] = [
     "statefulset-controller",
 ];
 
+/// Changes of workloads other than Jobs are left alone, because their controllers merge them, and
+/// because scaling them down ends an overload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
     OfNode,
     OfComponent,
     /// The scheduler gives a pod to a node.
     Binding,
-    /// A client creates, deletes or evicts a pod, or creates a Job. Other workloads are left alone,
-    /// because their controllers merge changes, and because scaling them down ends an overload.
+    /// A client creates, deletes or evicts a pod.
     PodChange,
+    /// A client creates a Job.
+    NewJob,
     Event,
 }
 
@@ -47,11 +50,10 @@ impl Work {
             ("list" | "deletecollection", ..) => None,
             _ if is_component => Some(Work::OfComponent),
             _ if user.node_name().is_some() => Some(Work::OfNode),
-            ("create" | "delete", "", "pods", "" | "eviction")
-            | ("create", "batch", "jobs", "") => Some(Work::PodChange),
-            ("patch", "", "pods", "") | ("patch", "batch", "jobs", "") => {
-                patch_creates().then_some(Work::PodChange)
-            }
+            ("create" | "delete", "", "pods", "" | "eviction") => Some(Work::PodChange),
+            ("patch", "", "pods", "") => patch_creates().then_some(Work::PodChange),
+            ("create", "batch", "jobs", "") => Some(Work::NewJob),
+            ("patch", "batch", "jobs", "") => patch_creates().then_some(Work::NewJob),
             _ => None,
         }
     }

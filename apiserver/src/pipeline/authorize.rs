@@ -45,8 +45,8 @@ fn passes_at_once(state: &ServerState, context: &RequestContext) -> Result<bool,
         return Ok(true);
     }
     let attributes = Attributes::from_request(&context.user, info);
-    Ok(context.audit.is_none()
-        && state.authorizer.allows_locally(&attributes, &*state.caches) == Some(true))
+    let is_allowed = || state.authorizer.allows_locally(&attributes, &*state.caches) == Some(true);
+    Ok(context.audit.is_none() && (context.is_allowed || is_allowed()))
 }
 
 async fn authorize(state: &ServerState, context: &RequestContext) -> Result<Flow, Status> {

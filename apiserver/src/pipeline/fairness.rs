@@ -21,6 +21,8 @@ pub(super) fn run<'a>(
     match begin(state, context) {
         Ok(None) => async { Ok(Flow::Continue) }.boxed(),
         Ok(Some(waiting)) => {
+            // The user may lose the right while the request waits.
+            context.is_allowed = false;
             let limit = FlowControl::wait_max(time_left(state, context));
             async move {
                 let _excluded = sli::excluded();

@@ -9,6 +9,7 @@ use kontiki_api::{Status, cluster_version::Feature};
 
 use super::{Flow, StageFuture};
 use crate::{
+    cache::ResourceStrategy,
     diagnostics, discovery, health, metrics, openapi,
     request_context::RequestContext,
     response::{self, Body},
@@ -78,7 +79,14 @@ fn route(state: &ServerState, context: &mut RequestContext) -> Result<Flow, Stat
     // Namespaced objects can be listed and watched across namespaces, but written only in one.
     let everywhere = row.namespaced() && info.namespace.is_empty();
     if everywhere && !matches!(info.verb, "list" | "watch") {
-        return Err(verbs::method_not_allowed());
+        // Kubernetes routes other verbs to such a path only for the collection of a built-in kind.
+        let is_routed =
+            info.name.is_empty() && matches!(resource.strategy, ResourceStrategy::Builtin(_));
+        return Err(if is_routed {
+            verbs::method_not_allowed()
+        } else {
+            Status::no_such_resource()
+        });
     }
     let nameless = info.name.is_empty() && matches!(info.verb, "update" | "patch");
     let renamed = info.verb == "create" && !info.name.is_empty() && subresource.is_none();

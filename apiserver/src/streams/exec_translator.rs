@@ -20,7 +20,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use kontiki_api::Status;
 use kontiki_base::query::Query;
-use tokio::time::timeout;
+use tokio::{sync::Notify, time::timeout};
 
 use super::{
     Streams,
@@ -48,7 +48,7 @@ const CLOSE: u8 = 255;
 
 /// WebSocket's close code for a normal end.
 const NORMAL_CLOSURE: u16 = 1000;
-/// How long the client may take to close, and the kubelet to finish its streams.
+/// How long the client may take to close, and the kubelet to accept or finish its streams.
 const LINGER: Duration = Duration::from_secs(5);
 /// Most bytes read of an error of the kubelet.
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
@@ -215,9 +215,15 @@ async fn forward(
         opening.extend_from_slice(&frame);
     }
     let _ = outbox.send(Bytes::from(opening)).await;
+    let accepted = Notify::new();
+    let input = async {
+        // containerd never ends an attachment whose input has ended before it has attached the output.
+        let _ = timeout(LINGER, accepted.notified()).await;
+        from_client(client, &routes, client_outbox, &outbox).await;
+    };
     tokio::select! { biased;
-        status = from_kubelet(kubelet, &routes, client_outbox, &outbox) => status,
-        () = from_client(client, &routes, client_outbox, &outbox) => None,
+        status = from_kubelet(kubelet, &routes, client_outbox, &outbox, &accepted) => status,
+        () = input => None,
         () = writer.run_until_peer_ends() => None,
     }
 }
@@ -288,14 +294,17 @@ async fn forward_message(
     }
 }
 
-/// Forwards output of the container until all its streams have ended.
+/// Forwards output of the container until all its streams have ended. Notifies `accepted` when the
+/// kubelet has accepted all streams.
 async fn from_kubelet(
     mut kubelet: Reader,
     routes: &Channels,
     client: &FrameSender,
     own: &FrameSender,
+    accepted: &Notify,
 ) -> Option<Status> {
     let mut decoder = spdy::Decoder::default();
+    let mut replies = 0;
     let mut open: Vec<u8> = vec![ERROR];
     open.extend([STDOUT, STDERR].iter().filter(|channel| routes.stream(**channel).is_some()));
     let mut has_status = false;
@@ -321,7 +330,13 @@ async fn from_kubelet(
                 spdy::Event::Ping(id) if id % 2 == 0 => {
                     let _ = own.try_send(spdy::ping(id));
                 }
-                spdy::Event::Ping(_) | spdy::Event::Reply(_) | spdy::Event::GoAway => {}
+                spdy::Event::Reply(_) => {
+                    replies += 1;
+                    if replies == routes.0.len() {
+                        accepted.notify_one();
+                    }
+                }
+                spdy::Event::Ping(_) | spdy::Event::GoAway => {}
             }
         }
         if open.is_empty() {

@@ -4,7 +4,7 @@
 //! another request was faster, the strategy picks again. A value that the object asks for itself is
 //! refused instead.
 
-use std::{collections::BTreeSet, ops::RangeInclusive};
+use std::{collections::BTreeSet, net::IpAddr, ops::RangeInclusive};
 
 use ipnet::IpNet;
 use kontiki_api::{Status, meta, status::ConflictReason};
@@ -125,6 +125,10 @@ impl Allocator for FreeValues<'_> {
 
     fn is_reserved(&self, claim: &str) -> bool {
         self.lost.contains(claim) || self.state.caches.is_reserved(claim)
+    }
+
+    fn is_set_aside(&self, address: IpAddr) -> bool {
+        self.state.options.dns_addresses.contains(&address)
     }
 
     fn random_below(&self, bound: u64) -> u64 {

@@ -3,6 +3,7 @@
 //! ```text
 //! grace period    -> deletionTimestamp ahead; the kubelet removes it with a period of 0
 //! finalizers      -> deletionTimestamp now; the update that removes the last one removes the object
+//! forced          -> a grace period of 0, which tells the kubelet to hurry; then gone
 //! neither         -> gone
 //! ```
 
@@ -117,30 +118,69 @@ pub async fn delete(
         state.admission.validate(state.reader(), &attributes).await?;
     }
     let mut gone = false;
-    let stored = stored::guaranteed_update_from(state, writer, target, current_object, |current| {
-        let row = &target.resource.row;
-        let Some(current) = current else {
-            return Err(Status::not_found(&row.group, &row.resource, target.name));
-        };
-        check_preconditions(target, current, options)?;
-        let change = if options.evicts {
-            let marked = pod_conditions::evicted(current, &meta::time(writer.now));
-            match decide(target, &marked, options, writer) {
-                Change::Keep => Change::Put(marked),
-                change => change,
+    let mut forced_uid = None;
+    let mut stored =
+        stored::guaranteed_update_from(state, writer, target, current_object, |current| {
+            let row = &target.resource.row;
+            let Some(current) = current else {
+                return Err(Status::not_found(&row.group, &row.resource, target.name));
+            };
+            check_preconditions(target, current, options)?;
+            let mut change = if options.evicts {
+                let marked = pod_conditions::evicted(current, &meta::time(writer.now));
+                match decide(target, &marked, options, writer) {
+                    Change::Keep => Change::Put(marked),
+                    change => change,
+                }
+            } else {
+                decide(target, current, options, writer)
+            };
+            gone = matches!(change, Change::Remove(_));
+            forced_uid = None;
+            if let Change::Remove(last) = &mut change
+                && needs_notice(target, current, options)
+            {
+                forced_uid = Some(meta::uid(current).to_owned());
+                change = Change::Put(std::mem::take(last));
             }
-        } else {
-            decide(target, current, options, writer)
-        };
-        gone = matches!(change, Change::Remove(_));
-        Ok(change)
-    })
-    .await?;
+            Ok(change)
+        })
+        .await?;
+    if let Some(uid) = forced_uid {
+        stored = remove_marked(state, writer, target, &uid).await?.unwrap_or(stored);
+    }
     // Admission reads the caches, so a request that follows a deletion on this server must find it
     // there. Other servers may be a moment behind.
     let seen = state.caches.wait_for(stored.revision);
     let _ = tokio::time::timeout(CACHE_WAIT_MAX, seen).await;
     Ok(Deletion { stored, removed: gone })
+}
+
+/// Returns whether the grace period of 0 has to be stored before the object is removed. Watchers
+/// get only the stored state of a removed object, so its kubelet would grant the old period.
+fn needs_notice(target: ObjectRef<'_>, current: &Value, options: &DeleteOptions) -> bool {
+    let graceful = target.resource.strategy.check_graceful_delete(current, options.grace_period);
+    graceful == GracefulDeletion::Forced
+        && !options.dry_run
+        && current["metadata"]["deletionGracePeriodSeconds"] != 0
+}
+
+/// Removes the object with `uid`. Returns `None` if another request has done so.
+async fn remove_marked(
+    state: &ServerState,
+    writer: &Writer,
+    target: ObjectRef<'_>,
+    uid: &str,
+) -> Result<Option<StoredObject>, Status> {
+    let mut is_there = false;
+    let newest = stored::from_store(state, writer, target).await?;
+    let stored = stored::guaranteed_update_from(state, writer, target, newest, |current| {
+        let marked = current.filter(|current| meta::uid(current) == uid);
+        is_there = marked.is_some();
+        Ok(marked.cloned().map_or(Change::Keep, Change::Remove))
+    })
+    .await?;
+    Ok(is_there.then_some(stored))
 }
 
 fn check_preconditions(
@@ -196,7 +236,7 @@ fn decide(
     apply_propagation(&mut object, propagation);
     let graceful = strategy.check_graceful_delete(current, options.grace_period);
     let grace = match graceful {
-        GracefulDeletion::Immediate => 0,
+        GracefulDeletion::Immediate | GracefulDeletion::Forced => 0,
         GracefulDeletion::Period(seconds) => seconds.max(0),
     };
     let has_finalizers =

@@ -66,6 +66,16 @@ async fn read_text(
     Ok((json, repeated))
 }
 
+/// Decodes a body before its turn, without a schema. Returns `None` for one that its reader will
+/// refuse, and for YAML, whose aliases can make a small body costly.
+pub(crate) fn preview(context: &RequestContext, body: &[u8]) -> Option<Value> {
+    match media_type(context) {
+        "application/json" => Value::parse(body).ok(),
+        protobuf::MEDIA_TYPE => protobuf::to_json(body).ok(),
+        _ => None,
+    }
+}
+
 /// Reads an object of the resource's kind.
 pub async fn read_object(
     context: &mut RequestContext,

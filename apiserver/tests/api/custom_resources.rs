@@ -78,6 +78,8 @@ async fn established_definition_is_served_like_a_builtin_kind_on_all_servers() {
     assert_eq!(made["spec"], json!({"replicas": 1, "size": "M"}));
     let refused = admin.create(SHIRTS, &shirt(&json!({"replicas": 10}))).await;
     assert_eq!(refused.code, 422, "{}", refused.value);
+    assert_eq!(admin.get("/apis/example.com/v1/shirts/a").await.code, 404);
+    assert_eq!(admin.create("/apis/example.com/v1/shirts", &made).await.code, 404);
     let version = made["metadata"]["resourceVersion"].as_str().unwrap();
     let mut watch = other.watch(&format!("{SHIRTS}?watch=true&resourceVersion={version}")).await;
     let one = format!("{SHIRTS}/a");

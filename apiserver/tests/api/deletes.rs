@@ -50,6 +50,32 @@ async fn bound_pod_is_deleted_with_grace_period() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kubelet_learns_of_a_forced_deletion_and_an_ended_pod_needs_one_write() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    for (name, phase, expected) in [
+        ("running", "Running", vec![("MODIFIED", Some(0)), ("DELETED", Some(0))]),
+        ("ended", "Failed", vec![("DELETED", None)]),
+    ] {
+        pod(&admin, name).await;
+        bind(&admin, name).await;
+        let uri = format!("{PODS}/{name}");
+        let status = json!({"status": {"phase": phase}});
+        let revision = admin.merge(&format!("{uri}/status"), &status).await.revision;
+        let mut watch = admin.watch(&format!("{PODS}?watch=true&resourceVersion={revision}")).await;
+        admin.delete(&format!("{uri}?gracePeriodSeconds=0&dryRun=All")).await.ok();
+        admin.delete(&format!("{uri}?gracePeriodSeconds=0")).await.ok();
+        assert_eq!(admin.get(&uri).await.code, 404);
+        for (kind, grace) in expected {
+            let event = watch.next().await.unwrap();
+            assert_eq!(event["type"], kind);
+            assert_eq!(event["object"]["metadata"]["deletionGracePeriodSeconds"].as_i64(), grace);
+        }
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn finalizers_delay_deletion() {
     let cluster = Cluster::start().await;
     let admin = cluster.admin();

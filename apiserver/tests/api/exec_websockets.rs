@@ -1,6 +1,6 @@
 //! Exec and port-forward over WebSocket.
 
-use std::time::Duration;
+use std::{ops::Range, time::Duration};
 
 use kontiki_json::Value;
 use tokio::io::AsyncWriteExt;
@@ -66,8 +66,29 @@ fn data(stream: u32, flags: u8, payload: &[u8]) -> Vec<u8> {
     frame
 }
 
+/// Accepts the streams with these indices, as a kubelet does.
+async fn accept(kubelet: &mut KubeletRequest, indices: Range<usize>) {
+    for index in indices {
+        let stream = u8::try_from(2 * index + 1).unwrap();
+        let reply = [0x80, 3, 0, 2, 0, 0, 0, 4, 0, 0, 0, stream];
+        kubelet.connection.write_all(&reply).await.unwrap();
+    }
+    kubelet.connection.flush().await.unwrap();
+}
+
 /// Starts an exec session and drives it until its streams are open.
 async fn opened(
+    fixture: &mut ExecFixture,
+    query: &str,
+    names: &[&str],
+) -> (Connection, KubeletRequest) {
+    let (client, mut kubelet) = requested(fixture, query, names).await;
+    accept(&mut kubelet, 0..names.len()).await;
+    (client, kubelet)
+}
+
+/// Starts an exec session and drives it until the kubelet is asked for its streams.
+async fn requested(
     fixture: &mut ExecFixture,
     query: &str,
     names: &[&str],
@@ -116,6 +137,22 @@ async fn exec_websocket_is_translated_to_spdy() {
     assert_eq!(hear(&mut client).await, (8, vec![3, 232]), "close frame");
     drop(client);
     assert_eq!(read_rest(&mut kubelet.connection).await, "");
+    fixture.all_ended().await;
+    fixture.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn input_waits_until_the_kubelet_has_accepted_all_streams() {
+    let mut fixture = ExecFixture::set().await;
+    let names = ["error", "stdin", "stdout", "stderr"];
+    let (mut client, mut kubelet) = requested(&mut fixture, ALL, &names).await;
+    say(&mut client, &[255, 0]).await;
+    accept(&mut kubelet, 0..3).await;
+    let early = tokio::time::timeout(Duration::from_millis(200), spdy(&mut kubelet)).await;
+    assert!(early.is_err(), "{early:?}");
+    accept(&mut kubelet, 3..4).await;
+    assert_eq!(spdy(&mut kubelet).await, (3, 1, Vec::new()), "stdin ends");
+    drop(client);
     fixture.all_ended().await;
     fixture.cluster.stop().await;
 }

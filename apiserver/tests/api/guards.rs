@@ -167,3 +167,59 @@ async fn settings_that_the_dns_would_ignore_are_refused() {
     assert_eq!(admin.merge(&format!("{MAPS}/kube-dns"), &invalid).await.code, 422);
     cluster.stop().await;
 }
+
+#[tokio::test]
+async fn the_address_of_the_dns_is_left_only_to_those_who_may_write_in_kube_system() {
+    const OF_SYSTEM: &str = "/api/v1/namespaces/kube-system/services";
+    const OF_TENANT: &str = "/api/v1/namespaces/default/services";
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let service = |name: &str, address: &str| {
+        let ports = json!([{"port": 53, "protocol": "UDP"}]);
+        json!({"metadata": {"name": name}, "spec": {"clusterIP": address, "ports": ports}})
+    };
+    let binding = json!({
+        "metadata": {"name": "tenant"},
+        "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"kind": "User", "name": "jane"}],
+    });
+    let bindings = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings";
+    admin.create(bindings, &binding).await.ok();
+    let mut built_in = service("kube-dns", "10.43.0.10");
+    built_in["metadata"]["labels"] =
+        json!({"service.kubernetes.io/service-proxy-name": "kontiki-dns"});
+    admin.create(OF_SYSTEM, &built_in).await.ok();
+
+    let jane = cluster.user("jane", &[]);
+    let other = service("other", "10.43.0.11");
+    let allowed = async || jane.create(OF_TENANT, &other).await.code.is_success();
+    eventually("the role applies", std::time::Duration::from_secs(20), allowed).await.unwrap();
+    let mut external = service("thief", "10.43.0.12");
+    external["spec"]["externalIPs"] = json!(["10.43.0.10"]);
+    for thief in [service("thief", "10.43.0.10"), external] {
+        let refused = jane.create(OF_TENANT, &thief).await.refusal();
+        assert!(refused.contains("10.43.0.10 is the address of the cluster's DNS"), "{refused}");
+    }
+
+    admin.create(OF_SYSTEM, &service("coredns", "10.43.0.10")).await.ok();
+    admin.delete(&format!("{OF_SYSTEM}/kube-dns")).await.ok();
+    let refused = admin.create(OF_SYSTEM, &service("third", "10.43.0.10")).await.refusal();
+    assert!(refused.contains("already allocated"), "{refused}");
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn the_address_of_the_dns_is_never_allocated_unasked() {
+    let small_range = vec!["10.43.0.0/28".parse().unwrap()];
+    let cluster = Cluster::start_with(|options| options.service_cidrs = small_range).await;
+    let service = json!({"metadata": {"generateName": "web-"}, "spec": {"ports": [{"port": 80}]}});
+    loop {
+        let answer = cluster.admin().create("/api/v1/namespaces/default/services", &service).await;
+        if answer.code != 201 {
+            assert!(answer.refusal().contains("range is full"), "{}", answer.refusal());
+            break;
+        }
+        assert_ne!(answer.ok()["spec"]["clusterIP"], "10.43.0.10");
+    }
+    cluster.stop().await;
+}

@@ -58,7 +58,7 @@ async fn flood_is_refused(method: Method, media_type: &str, served_code: u16) {
     let pod = "/api/v1/namespaces/default/pods/none?fieldManager=test";
     let request = || admin.call(method.clone(), pod, media_type, "{}");
     let flooding = async {
-        for _ in 0..4 {
+        for _ in 0..6 {
             sleep(Duration::from_millis(600)).await;
             assert_eq!(request().await.code, served_code);
         }
@@ -69,12 +69,32 @@ async fn flood_is_refused(method: Method, media_type: &str, served_code: u16) {
         let refusals = (0..100).map(|number| refusal(number).boxed_local());
         let (refused, _) = futures::future::select_ok(refusals).await.unwrap();
         assert!(refused.refusal().contains("the cluster is overloaded"));
+        dry_runs_and_warnings_pass(&cluster).await;
         assert_eq!(admin.get(CONFIG_MAPS).await.ok()["items"], json!([]));
         store.holds_config_maps.send_replace(false);
     };
     let (created, ()) = tokio::join!(own_work, flooding);
     assert!(created.iter().all(|response| response.code == 201));
     cluster.stop().await;
+}
+
+/// Sends so many of each at once that an overloaded server would refuse most, if they had to wait.
+async fn dry_runs_and_warnings_pass(cluster: &Cluster) {
+    let admin = cluster.admin();
+    let options = json!({"dryRun": ["All"]});
+    let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction", "deleteOptions": options});
+    for (method, path, body, code) in [
+        (Method::DELETE, "pods/none?dryRun=All", json!({}), 404),
+        (Method::DELETE, "pods/none", options, 404),
+        (Method::POST, "pods/none/eviction", eviction, 404),
+        (Method::POST, "events", json!({"type": "Warning"}), 422),
+    ] {
+        let path = format!("/api/v1/namespaces/default/{path}");
+        let call = |_| admin.call(method.clone(), &path, "application/json", body.to_string());
+        for response in join_all((0..100).map(call)).await {
+            assert_eq!(response.code, code, "{path} {body}");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

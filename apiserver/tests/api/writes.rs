@@ -74,6 +74,8 @@ async fn invalid_creates_have_upstreams_messages() {
     assert!(odd.refusal().starts_with("415 UnsupportedMediaType"), "{}", odd.refusal());
     let put = admin.call(Method::PUT, CONFIG_MAPS, "application/json", "{}").await;
     assert_eq!(put.code, 405);
+    assert_eq!(admin.create("/api/v1/configmaps", &config_map("a")).await.code, 405);
+    assert_eq!(admin.get("/api/v1/configmaps/a").await.code, 404);
     cluster.stop().await;
 }
 

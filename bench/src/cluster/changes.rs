@@ -60,12 +60,22 @@ struct Pods {
     deleted: usize,
     replaced: usize,
     repeated: usize,
-    /// The deletions that did not happen, including the refused ones.
+    /// The deletions that did not happen, including the refused and the unsent ones.
     failed: usize,
     refused: usize,
+    /// The deletions for which no pod was running. They lower the offered rate.
+    unsent: usize,
 }
 
 impl Pods {
+    fn take_running(&mut self) -> Option<ObjectKey> {
+        if self.running.is_empty() {
+            self.unsent += 1;
+            return None;
+        }
+        Some(self.running.swap_remove(rand::random_range(0..self.running.len())))
+    }
+
     fn record(&mut self, kind: fn(&mut Period) -> &mut Latencies, latency: Duration) {
         kind(&mut self.period).record(latency);
         kind(&mut self.recent).record(latency);
@@ -172,11 +182,7 @@ impl Changes {
     }
 
     async fn delete(&self, due: Instant) -> Option<Duration> {
-        let key = {
-            let running = &mut self.pods.lock().running;
-            (!running.is_empty())
-                .then(|| running.swap_remove(rand::random_range(0..running.len())))?
-        };
+        let key = self.pods.lock().take_running()?;
         self.pods.lock().ending.insert(key.clone(), due);
         match delete::<Pod>(&self.client, &key).await {
             Ok(repeats) => self.pods.lock().repeated += usize::from(repeats > 0),
@@ -212,7 +218,11 @@ impl Changes {
         let pods = self.pods.lock();
         report.add_count("changes_repeated", pods.repeated);
         report.add_count("changes_refused", pods.refused);
-        report.add_count("changes_failed", pods.failed - pods.refused);
+        report.add_count("changes_unsent", pods.unsent);
+        report.add_count("changes_failed", pods.failed - pods.refused - pods.unsent);
+        if pods.unsent > 0 {
+            say(&format!("{} deletions found no running pod; raise --pods", pods.unsent));
+        }
     }
 }
 

@@ -121,6 +121,7 @@ pub(crate) const GENERAL: &[Fault] = &[
     rollback::FAULT,
     rolling_restart::FAULT,
     rollouts::FAULT,
+    rollouts::WITH_FAILING_SERVERS,
     rollouts::WITH_LAG,
     slow_disk::FAULT,
     slow_link::FAULT,
@@ -218,14 +219,13 @@ impl Fault {
     /// Returns whether the fault must run alone on the machine, because it either saturates all
     /// cores or is sensitive to timing.
     pub(crate) fn needs_whole_machine(&self) -> bool {
-        [busy_cores::FAULT.name, rollouts::FAULT.name, rollouts::WITH_LAG.name].contains(&self.name)
+        self.name == busy_cores::FAULT.name || self.name.starts_with(rollouts::FAULT.name)
     }
 
     /// Returns whether the fault may appear in steps that are generated from a seed.
     pub(crate) fn is_random(&self) -> bool {
-        let never =
-            [busy_cores::FAULT, failpoint::FAULT, rollouts::FAULT, rollouts::WITH_LAG, wait::FAULT];
-        never.iter().all(|fault| fault.name != self.name)
+        !self.needs_whole_machine()
+            && ![failpoint::FAULT.name, wait::FAULT.name].contains(&self.name)
     }
 
     /// Returns whether the fault can be one of two with `expect: contained`.

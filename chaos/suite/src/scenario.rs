@@ -83,6 +83,7 @@ pub(crate) const BUILT_IN: &[(&str, &str)] = built_in![
     "quorum-lost",
     "rolling-upgrade",
     "rollouts",
+    "rollouts-with-failing-servers",
     "rollouts-with-lag",
     "server-cut-off",
     "smoke",

@@ -3,8 +3,7 @@
 
 use std::net::SocketAddr;
 
-use futures::FutureExt;
-use kontiki_confirmation::{Agent, CHANNEL, REPORT_CHANNEL, Reporter, lifetime, patience};
+use kontiki_confirmation::{Agent, CHANNEL, REPORT_CHANNEL, Reporter, Withdrawal};
 use kontiki_feed::{Feed, Objects};
 use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_kubelet::{PodNetwork, Withdrawn};
@@ -21,8 +20,7 @@ pub(super) fn connect(
     channels: &mut Channels,
 ) -> PodNetwork {
     let Objects { services, slices, .. } = feed.objects.clone();
-    let size = feed.size.clone();
-    let agent = Agent::new(services, slices, size.clone(), is_free);
+    let agent = Agent::new(services, slices, feed.size.clone(), is_free);
     let serving = agent.clone();
     channels.register(CHANNEL, move |channel| serving.clone().serve(channel));
     let reporter = Reporter::new(&agent, feed.role);
@@ -32,10 +30,8 @@ pub(super) fn connect(
     if Mutation::SkipConfirmation.is_on() {
         return network;
     }
-    let standings = heartbeats.standings();
     network.with_withdrawal(move |pod| {
-        let confirmed = agent.withdrawn(pod)?;
-        let patience = patience(standings.clone(), lifetime(size.batch_interval())).boxed();
-        Some(Withdrawn { confirmed, patience })
+        let Withdrawal { confirmed, patience, usual_limit } = agent.withdrawn(pod)?;
+        Some(Withdrawn { confirmed, patience, usual_limit })
     })
 }

@@ -167,6 +167,9 @@ pub(super) fn kubelet_options(
     config.eviction.apply(&mut defaults);
     config.resources.apply(&mut defaults);
     defaults.store_dir.clone_from(&identity.store_dir);
+    if !identity.is_server {
+        defaults.first_annotations = name::mark(&config.data_dir);
+    }
     kontiki_kubelet::Options {
         watched: Some(Watched {
             services: feed.objects.services.clone(),

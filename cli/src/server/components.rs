@@ -67,7 +67,8 @@ pub(super) fn start(
                 verdicts: liveness.verdicts(),
                 impaired: liveness.impaired(),
                 renewals: renewals(store),
-                respread_gate: respread_gate(store),
+                respread_gate: gate(store, Feature::Respread),
+                dns_service_gate: gate(store, Feature::DnsService),
                 ..options
             },
             manager,
@@ -75,6 +76,7 @@ pub(super) fn start(
         );
         let service = service.following(api.used_definitions());
         let service = service.fencing(kontiki_heartbeat_server::examiner(store.clone()));
+        api.count_job_wait(service.job_wait());
         let history = ControllerHistory { store: store.clone(), history: service.history() };
         kontiki_routes::mount(api, CONTROLLERS_PATH, history);
         let tasks = controller_threads::child_of(tasks);
@@ -89,10 +91,9 @@ fn renewals(store: &Store) -> Renewals {
     Renewals::rare_while(move || Feature::RareRenewals.is_allowed_by(store.cluster_version()))
 }
 
-/// Lets replicas spread again once the cluster version allows it.
-fn respread_gate(store: &Store) -> VersionGate {
+fn gate(store: &Store, feature: Feature) -> VersionGate {
     let store = store.clone();
-    VersionGate::new(move || Feature::Respread.is_allowed_by(store.cluster_version()))
+    VersionGate::new(move || feature.is_allowed_by(store.cluster_version()))
 }
 
 fn gateway_options(
@@ -111,6 +112,7 @@ fn gateway_options(
 
 fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controllers::Options {
     let cluster = &prepared.state.cluster;
+    let has_dns = cluster.runs(Component::Dns);
     kontiki_controllers::Options {
         autoscaler: config.autoscaler.clone(),
         scale_to_zero: config.common.switches.scale_to_zero,
@@ -126,6 +128,7 @@ fn controller_options(config: &Server, prepared: &Prepared) -> kontiki_controlle
         node_cidr_mask_size_ipv4: cluster.fixed.node_cidr_mask_size_ipv4,
         node_cidr_mask_size_ipv6: cluster.fixed.node_cidr_mask_size_ipv6,
         service_cluster_ip_ranges: cluster.service_cidr.clone(),
+        dns_addresses: if has_dns { cluster.cluster_dns.clone() } else { Vec::new() },
         load_balancer_pool: config.load_balancer_pool.clone(),
         virtual_api_address: config.vip.map(|vip| (vip, config.api_port).into()),
         signing_duration: config.signing_duration,

@@ -42,9 +42,11 @@ pub(super) fn plan(cache: &ClusterCache, volume: &CsiVolume<'_>, context: Contex
     let mut plan = Plan::default();
     for node in nodes {
         match (observed.users.get(node), observed.attachments.get(node)) {
-            (Some(pods), Some(attachment)) => observed.report(node, pods, attachment, &mut plan),
+            (Some(pods), Some(attachment)) if observed.keeps_attachment(node) => {
+                observed.report(node, pods, attachment, &mut plan);
+            }
             (Some(pods), None) => observed.attach(node, pods, &mut plan),
-            (None, Some(attachment)) => observed.detach(node, attachment, context, &mut plan),
+            (_, Some(attachment)) => observed.detach(node, attachment, context, &mut plan),
             (None, None) => plan.then(observed.list(node, false)),
         }
     }
@@ -60,8 +62,7 @@ impl Observed<'_> {
         let (driver, name) = (self.volume.driver, self.volume.volume.name());
         // The node's status may still list the volume if its VolumeAttachment was deleted.
         plan.then(self.list(node, false));
-        let driver_object = self.cache.csi_drivers.get(&Key::new("", driver));
-        if driver_object.is_some_and(|driver| driver.spec()["attachRequired"] == false) {
+        if !self.needs_attachment() {
             return plan.because(format!("{driver} needs no attachment"));
         }
         let others: Vec<&str> = self.attachments.keys().copied().collect();
@@ -78,6 +79,19 @@ impl Observed<'_> {
         let spec = json!({"attacher": driver, "nodeName": node, "source": source});
         let attachment = VolumeAttachment::new(metadata, json!({ "spec": spec }));
         plan.then([Action::create(&attachment)]);
+    }
+
+    /// The answer can change while pods wait, because a CSIDriver may be created after them.
+    fn needs_attachment(&self) -> bool {
+        let driver = self.cache.csi_drivers.get(&Key::new("", self.volume.driver));
+        driver.is_none_or(|driver| driver.spec()["attachRequired"] != false)
+    }
+
+    /// An attachment that has become needless stays while the node uses the volume.
+    fn keeps_attachment(&self, node: &str) -> bool {
+        let node = self.cache.nodes.get(&Key::new("", node));
+        self.needs_attachment()
+            || node.is_none_or(|node| users::is_in_use(node, &self.volume.unique_name()))
     }
 
     /// Whether its access modes allow only one node.

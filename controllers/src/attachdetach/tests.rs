@@ -52,6 +52,15 @@ fn volume_is_attached_to_the_node_of_its_pod() {
 }
 
 #[test]
+fn attachment_that_its_driver_does_not_need_is_deleted_unless_it_is_mounted() {
+    let objects = r#"CSIDriver d {"spec": {"attachRequired": false}}
+        pod a node=n1 claims=data
+        attachment x volume=v node=n1"#;
+    check(&format!("node n1 ready\n{objects}"), &expect!["delete VolumeAttachment x"]);
+    check(&format!("node n1 ready {IN_USE}\n{objects}"), &expect!["because d attaches it to n1"]);
+}
+
+#[test]
 fn kubelet_may_mount_what_is_attached() {
     let pod = "pod a node=n1 claims=data";
     check(

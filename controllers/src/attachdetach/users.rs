@@ -79,7 +79,7 @@ pub(super) fn departure(
 }
 
 /// Whether the kubelet has mounted a volume, or is about to.
-fn is_in_use(node: &Node, unique_name: &str) -> bool {
+pub(super) fn is_in_use(node: &Node, unique_name: &str) -> bool {
     let in_use = node.status.as_ref().and_then(|status| status.volumes_in_use.as_ref());
     in_use.into_iter().flatten().any(|name| name == unique_name)
 }

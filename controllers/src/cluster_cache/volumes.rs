@@ -1,16 +1,12 @@
 //! What controllers read of claims, volumes and their classes.
 
-use kontiki_api::{Object, quantity::Quantity};
+use kontiki_api::{Object, default_class::STORAGE_MARKS, quantity::Quantity};
 use kontiki_json::Value;
 
 use super::{Key, PersistentVolume, PersistentVolumeClaim, StorageClass};
 
 /// The annotation that named the class before `spec.storageClassName`.
 const CLASS: &str = "volume.beta.kubernetes.io/storage-class";
-const DEFAULT_CLASS: [&str; 2] = [
-    "storageclass.kubernetes.io/is-default-class",
-    "storageclass.beta.kubernetes.io/is-default-class",
-];
 /// Set once a claim was bound.
 pub(crate) const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
 
@@ -129,7 +125,7 @@ impl StorageClass {
 
     /// Whether it is marked as the default class.
     pub fn is_default(&self) -> bool {
-        DEFAULT_CLASS.iter().any(|name| self.annotation(name) == Some("true"))
+        STORAGE_MARKS.iter().any(|name| self.annotation(name) == Some("true"))
     }
 }
 

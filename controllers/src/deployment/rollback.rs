@@ -36,12 +36,8 @@ const PODS_MAX: usize = 3;
 /// Length of the message of one container in the Event, in bytes.
 const MESSAGE_MAX: usize = 200;
 
-fn annotation<'a>(deployment: &'a Deployment, name: &str) -> Option<&'a str> {
-    deployment.metadata.annotations.as_ref()?.get(name).map(String::as_str)
-}
-
 fn is_enabled(deployment: &Deployment) -> bool {
-    annotation(deployment, ENABLED) == Some("true")
+    deployment.annotation(ENABLED) == Some("true")
 }
 
 /// Whether the rollout of a ReplicaSet has failed and may be rolled back.
@@ -52,7 +48,7 @@ fn has_failed(deployment: &Deployment, replica_set: &str) -> bool {
         && !is_paused
         && !deployment.is_deleting()
         && status.is_some_and(|status| has_timed_out(status, replica_set))
-        && [FROM, TO].iter().all(|name| annotation(deployment, name) != Some(replica_set))
+        && [FROM, TO].iter().all(|name| deployment.annotation(name) != Some(replica_set))
 }
 
 /// Records the last completely rolled out ReplicaSet in the Deployment's annotations.
@@ -102,7 +98,7 @@ pub(super) fn plan(
     context: Context<'_>,
 ) -> Option<Action> {
     let failed = revisions.new.as_ref().filter(|new| has_failed(deployment, new.name()))?;
-    let name = annotation(deployment, ROLLED_OUT)?;
+    let name = deployment.annotation(ROLLED_OUT)?;
     let target = revisions.old.iter().find(|old| old.name() == name)?;
     let mut template = target.edited.spec.as_ref()?.template.clone()?;
     if let Some(labels) = template.metadata.as_mut().and_then(|metadata| metadata.labels.as_mut()) {

@@ -77,6 +77,20 @@ fn plan_waits_for_nodes_that_the_cache_may_not_show() {
 }
 
 #[test]
+fn unscheduled_pod_that_is_deleted_in_the_foreground_fails_only_if_it_stays() {
+    let cache = testing::cache("pod web phase=Pending deleting finalizers=foregroundDeletion");
+    let pod = cache.pods.get(&key("web")).unwrap();
+    let deleted = pod.metadata.deletion_timestamp.as_ref().unwrap().0;
+    for (seconds, is_failed, recheck) in [(5, false, Some(15)), (20, true, None)] {
+        let mut context = context();
+        context.now = deleted + Duration::from_secs(seconds);
+        let plan = plan(&Options::default(), &cache, &key("web"), context);
+        assert_eq!(plan.actions().next().is_some(), is_failed);
+        assert_eq!(plan.recheck_after, recheck.map(Duration::from_secs));
+    }
+}
+
+#[test]
 fn unscheduled_and_out_of_service_pods_are_deleted() {
     check(
         "pod web phase=Pending deleting",

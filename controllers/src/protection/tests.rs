@@ -43,6 +43,26 @@ fn ephemeral_claims_count_only_for_their_pod() {
 }
 
 #[test]
+fn pod_that_is_shut_down_gives_up_only_its_ephemeral_claims() {
+    let ephemeral = r#""ephemeral": {"volumeClaimTemplate": {"spec": {}}}"#;
+    let named = r#""persistentVolumeClaim": {"claimName": "p-v"}"#;
+    for (source, grace, is_freed) in
+        [(ephemeral, 0, true), (ephemeral, 30, false), (named, 0, false)]
+    {
+        let fake = Fake::new(&format!(
+            r#"pod p node=n1 deleting {{"metadata": {{"deletionGracePeriodSeconds": {grace}}}, "spec": {{"volumes": [{{"name": "v", {source}}}]}}}}
+            PersistentVolumeClaim p-v deleting finalizers=kubernetes.io/pvc-protection owner=Pod/p"#
+        ));
+        let plan = ClaimProtection.plan(&fake.cache, &key("p-v"), context());
+        assert_eq!(!plan.is_idle(), is_freed, "{source} {grace}");
+        let pod = fake.cache.pods.get(&key("p")).map(|pod| &**pod);
+        let mut keys = Keys::new();
+        ClaimProtection.wake(&fake.cache, &Change::Pod(Delta { old: pod, new: pod }), &mut keys);
+        assert_eq!(keys.is_empty(), grace > 0);
+    }
+}
+
+#[test]
 fn missing_finalizer_is_added() {
     check(
         "PersistentVolumeClaim c",

@@ -113,6 +113,13 @@ impl Queue {
         }
     }
 
+    /// Returns how long the key has waited that has `ahead` others before it, or zero without one.
+    pub(crate) fn wait_behind(&self, ahead: usize) -> Duration {
+        let state = self.state.lock();
+        let added = state.ready.get(ahead).and_then(|key| state.added.get(key));
+        added.map_or(Duration::ZERO, Instant::elapsed)
+    }
+
     /// The next key to work on.
     pub(crate) async fn next(&self) -> Key {
         loop {
@@ -253,6 +260,20 @@ mod tests {
 
     fn key(name: &str) -> Key {
         Key::new("", name)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_is_that_of_the_key_at_a_place() {
+        let queue = Queue::new("test");
+        queue.open();
+        for name in ["a", "b"] {
+            queue.add([key(name)]);
+            tokio::time::advance(Duration::from_secs(1)).await;
+        }
+        let waits = || [0, 1, 2].map(|ahead| queue.wait_behind(ahead).as_secs());
+        assert_eq!(waits(), [2, 1, 0]);
+        queue.next().await;
+        assert_eq!(waits(), [1, 0, 0]);
     }
 
     #[tokio::test]

@@ -80,8 +80,7 @@ impl Controller for TokensController {
 }
 
 fn annotation<'a>(secret: &'a Secret, name: &str) -> &'a str {
-    let all = secret.metadata().annotations.as_ref();
-    all.and_then(|all| all.get(name)).map(String::as_str).unwrap_or_default()
+    secret.annotation(name).unwrap_or_default()
 }
 
 /// Completes or deletes one Secret.

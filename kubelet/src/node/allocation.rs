@@ -1,7 +1,7 @@
 //! Allocates the resources of this node to new pods and to pods that are resized. One pod at a time,
 //! so that two cannot get the same resources.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::Pod;
@@ -12,7 +12,11 @@ use parking_lot::Mutex;
 
 use crate::{
     metrics,
-    node::{context::Context, resizable},
+    node::{
+        context::Context,
+        resizable,
+        resize_order::{Resizing, after_preceding},
+    },
     pod::{
         inbox::{Inbox, Stage},
         resize::{self, Allocation, DEFERRED, INFEASIBLE, PendingResize},
@@ -21,9 +25,9 @@ use crate::{
     resources::{Amounts, fit, host_ports, huge_pages, quantity},
 };
 
-/// The pods whose admission or resize waits for resources, by uid.
+/// Since when the admission or resize of pods waits for resources, by uid.
 #[derive(Default)]
-pub struct WaitingPods(Mutex<BTreeSet<String>>);
+pub struct WaitingPods(Mutex<BTreeMap<String, Instant>>);
 
 /// What becomes of a new pod.
 pub enum Admission {
@@ -47,6 +51,8 @@ pub fn was_admitted(pod: &Pod) -> bool {
 /// Another pod that holds resources.
 struct Holder {
     pod: Arc<Pod>,
+    /// The pod with the resources that its spec asks for.
+    desired: Arc<Pod>,
     /// Whether it is evicted or deleted.
     is_leaving: bool,
 }
@@ -59,8 +65,12 @@ fn holders(context: &Context, except: &Pod) -> Vec<Holder> {
         let has_started = stage != Stage::New || was_admitted(&pod);
         let has_ended = stage == Stage::Ended || is_terminal(pod.phase()) || inbox.is_removed();
         let is_leaving = stage == Stage::Evicted || pod.is_deleting();
-        (has_started && !has_ended && pod.uid() != except.uid())
-            .then_some(Holder { pod, is_leaving })
+        let desired = inbox.latest()?;
+        (has_started && !has_ended && pod.uid() != except.uid()).then_some(Holder {
+            pod,
+            desired,
+            is_leaving,
+        })
     };
     context.workers.inboxes().iter().filter_map(holder).collect()
 }
@@ -104,7 +114,7 @@ pub fn admit(context: &Context, inbox: &Inbox, pod: &Pod, has_run: bool) -> Admi
         match make_room(context, pod) {
             Admission::Admitted => {}
             other => {
-                waiting.insert(pod.uid().to_owned());
+                waiting.insert(pod.uid().to_owned(), Instant::now());
                 return other;
             }
         }
@@ -185,17 +195,24 @@ pub fn allocate(
 ) -> Result<Allocation, PendingResize> {
     let mut deferred = context.waiting_pods.0.lock();
     let holders = holders(context, pod);
-    let others = holders.iter().map(|holder| &*holder.pod);
+    let resizing = |allocated, desired| Resizing {
+        allocated,
+        desired,
+        waits_since: deferred.get(Pod::uid(desired)).copied(),
+    };
+    let others =
+        Vec::from_iter(holders.iter().map(|holder| resizing(&holder.pod, &holder.desired)));
+    let node = context.allocatable();
+    let others = after_preceding(resizing(allocated, pod), &others, &node).into_iter();
     let obstacle =
         resizable::obstacle(&context.options, allocated, pod).map(|message| PendingResize {
             reason: INFEASIBLE,
             message: message.to_owned(),
             generation: pod.metadata.generation,
         });
-    if let Some(refusal) = obstacle.or_else(|| resize::refusal(pod, others, &context.allocatable()))
-    {
+    if let Some(refusal) = obstacle.or_else(|| resize::refusal(pod, others, &node)) {
         if refusal.reason == DEFERRED {
-            deferred.insert(pod.uid().to_owned());
+            deferred.entry(pod.uid().to_owned()).or_insert_with(Instant::now);
         } else {
             deferred.remove(pod.uid());
         }
@@ -215,7 +232,7 @@ pub fn forget(context: &Context, uid: &str) {
 /// Wakes the pods that wait for resources. To be called when a pod has released some.
 pub fn retry_deferred(context: &Context) {
     let deferred = context.waiting_pods.0.lock().clone();
-    for inbox in deferred.iter().filter_map(|uid| context.workers.inbox(uid)) {
+    for inbox in deferred.keys().filter_map(|uid| context.workers.inbox(uid)) {
         inbox.wake();
     }
 }

@@ -23,7 +23,7 @@ use crate::{
         observed::PodRuntimeStatus,
         worker_state::{Operation, WorkerState},
     },
-    resources::{pod_level, qos_class, total_requests},
+    resources::{qos_class, total_requests},
 };
 
 /// Conditions that the kubelet owns; it writes no others.
@@ -103,7 +103,7 @@ pub fn status(input: StatusInput<'_>) -> PodStatus {
         ephemeral_container_statuses: non_empty(ephemeral_container_statuses),
         qos_class: Some(reported.qos_class.clone().unwrap_or_else(|| qos_class(pod).to_owned())),
         resources: input.state.resize.applied_to_pod().cloned(),
-        allocated_resources: pod_level(pod).map(|_| total_requests(pod)),
+        allocated_resources: Some(total_requests(pod)).filter(|requests| !requests.is_empty()),
         observed_generation: pod.metadata.generation,
         ..PodStatus::default()
     }

@@ -166,8 +166,9 @@ impl Worker {
             self.pod = pod;
         }
         self.state.removed |= updates.removed;
-        let evictions = self.state.evicted.take().into_iter().chain(updates.evicted);
-        self.state.evicted = evictions.min_by_key(|eviction| eviction.grace_period);
+        if let Some(eviction) = updates.evicted {
+            self.state.evict(eviction, operations::now());
+        }
         if updates.refresh_volumes {
             self.needs_volume_refresh = true;
             // Volumes and containers that lacked an object may start now.
@@ -215,6 +216,12 @@ impl Worker {
         self.state.holds_claims = self.context.claims.has_pod(self.pod.uid());
         let now = operations::now();
         self.follow_clock(now);
+        if let Some(withdrawal) = &self.withdrawal {
+            // Stops that would end after a new deadline have to be recognised, and replaced.
+            let granted = withdrawal.heed_deadline(&self.pod, &self.state);
+            self.kills.values_mut().for_each(|(kills_at, _)| *kills_at += granted);
+            self.state.uncharged = withdrawal.uncharged();
+        }
         let state = self.state.clone();
         let pod = with_deletion_deferred(&self.context, &self.pod, &state);
         let plan = lifecycle::plan(PlanInput { pod: &pod, runtime: &runtime, state: &state, now });
@@ -262,7 +269,8 @@ impl Worker {
             .chain(volume_failure)
             .chain(&mut self.stop_retry);
         let times = failures.map(|failure| &mut failure.at);
-        for time in times.chain(&mut state.stopping_since).chain(&mut self.mounted.refresh_at) {
+        let times = times.chain(&mut state.stopping_since).chain(&mut state.evicted_at);
+        for time in times.chain(&mut self.mounted.refresh_at) {
             *time = time.checked_sub(setback).unwrap_or(now);
         }
     }
@@ -370,7 +378,8 @@ impl Worker {
             if *reason != KillReason::PodEnds || !withdrawal::applies(&self.pod, &self.state) {
                 self.withdrawal = None;
             } else if self.withdrawal.is_none() {
-                self.withdrawal = withdrawal::begin(&self.context, &self.pod, runtime, *grace);
+                self.withdrawal =
+                    withdrawal::begin(&self.context, &self.pod, &self.state, runtime, *grace);
             }
             let (future, handle) =
                 abortable(operations::execute(self.pod_context(runtime), action.clone()));

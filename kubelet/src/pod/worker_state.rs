@@ -8,6 +8,7 @@ use std::{
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
+use kontiki_api::time::elapsed;
 use kontiki_kubelet_core::spec::{PodExt, ProbeKind};
 
 use crate::pod::{backoff::CrashBackoff, observed::PodRuntimeStatus, resize::Resize};
@@ -30,12 +31,16 @@ pub struct WorkerState {
     pub removed: bool,
     /// Why the pod is evicted, if it is.
     pub evicted: Option<Eviction>,
+    /// When the grace period of that eviction began.
+    pub evicted_at: Option<Timestamp>,
     /// Whether drivers have to undo the preparation of its claims.
     pub holds_claims: bool,
     /// Whether the volumes of the terminated pod were removed.
     pub volumes_released: bool,
     /// When the termination of the pod began.
     pub stopping_since: Option<Timestamp>,
+    /// The part of the time since then that does not count towards the grace period.
+    pub uncharged: Duration,
     /// Whether volumes, cgroups and sandboxes of the terminated pod were removed.
     pub torn_down: bool,
 }
@@ -164,6 +169,16 @@ pub struct ProbeResults {
 }
 
 impl WorkerState {
+    /// Records an eviction, unless an earlier one ends sooner.
+    pub fn evict(&mut self, eviction: Eviction, now: Timestamp) {
+        let earlier = self.evicted.as_ref().zip(self.evicted_at);
+        let left = earlier.map(|(one, at)| one.grace_period.saturating_sub(elapsed(at, now)));
+        if left.is_none_or(|left| eviction.grace_period < left) {
+            self.evicted = Some(eviction);
+            self.evicted_at = Some(now);
+        }
+    }
+
     /// Returns whether the pod is being stopped as part of a node shutdown.
     pub fn ends_with_node(&self) -> bool {
         self.evicted.as_ref().is_some_and(|eviction| eviction.reason == SHUTDOWN_REASON)

@@ -172,6 +172,27 @@ async fn csi_volume_is_staged_and_removed_over_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_pod_starts_when_its_driver_turns_out_to_need_no_attachment() {
+    let node = TestNode::start("late").await;
+    let api = node.api.clone();
+    let (_driver, tasks) = serve(&node, |_| {});
+    provision(&api, "v5", "Filesystem", "64Mi");
+    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v5"}}]);
+    let path = pod(&node, "default", "web", web(&claim));
+    let is_in_use = |api: &FakeApi| {
+        api.get("/api/v1/nodes/late").unwrap()["status"]["volumesInUse"].get(0).is_some()
+    };
+    api.wait("the volume to be in use", |api| is_in_use(api).then_some(())).await;
+    policy(&api, &json!({"attachRequired": false, "fsGroupPolicy": "File"}));
+    api.wait("the pod to be ready", |api| ready(api, &path)).await;
+    api.wait("the volume to be free", |api| (!is_in_use(api)).then_some(())).await;
+    delete(&api, &path).await;
+    node.assert_nothing_left().await;
+    tasks.stop().await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn volume_is_staged_again_after_a_failed_unstage() {
     let node = TestNode::start("uns").await;
     let api = node.api.clone();

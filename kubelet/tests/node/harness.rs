@@ -163,6 +163,10 @@ impl TestNode {
         if let Some(agent) = self.agent.take() {
             agent.await.unwrap();
         }
+        // A child that this process is just starting has a copy of the listener until its `exec`.
+        let address = self.options.listen;
+        self.eventually("the port to be free", async || TcpStream::connect(address).await.is_err())
+            .await;
     }
 
     fn containerd(&self) -> Containerd {
@@ -358,7 +362,8 @@ impl Drop for TestNode {
         let dir = self.dir.display();
         let cgroup = self.options.cgroup_root.trim_end_matches("/kubepods");
         let script = format!(
-            "for p in /proc/[0-9]*; do \
+            "tail -n 40 '{dir}/containerd/containerd.log' >&2; \
+             for p in /proc/[0-9]*; do \
                if tr '\\0' ' ' <$p/cmdline 2>/dev/null | grep -q '^[^ ]*containerd.* {dir}/'; then \
                  kill -9 ${{p#/proc/}}; fi; done; \
              find /sys/fs/cgroup/*{cgroup} -name cgroup.procs -exec cat {{}} + 2>/dev/null | \

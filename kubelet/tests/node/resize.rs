@@ -146,6 +146,7 @@ async fn resize_waits_for_resources_of_the_node() {
     resize(&api, &web, 0, &all);
     let pod = api.wait("the resize to be deferred", refused("Deferred")).await;
     assert_eq!(pod["status"]["containerStatuses"][0]["allocatedResources"], small["requests"]);
+    assert_eq!(pod["status"]["allocatedResources"], small["requests"]);
 
     // The next kubelet knows what is allocated.
     node.stop_agent().await;

@@ -83,6 +83,7 @@ async fn pods_that_do_not_fit_are_rejected_unless_critical() {
     // Few machines have a pool of huge pages, but the volume needs none.
     let mut idle = spec("1", &json!({ "hugepages-2Mi": "0" }));
     idle["volumes"] = json!([{ "name": "pages", "emptyDir": { "medium": "HugePages" } }]);
+    idle["containers"][0]["volumeMounts"] = json!([{ "name": "pages", "mountPath": "/pages" }]);
     running(&node, "idle", idle).await;
     assert!(fs::read_to_string("/proc/self/mounts").unwrap().contains("empty-dir/pages hugetlbfs"));
     let large = pod(&node, "default", "large", spec("1", &json!({ "cpu": "1000" })));

@@ -31,14 +31,17 @@ async fn containerd_is_replaced_when_it_is_upgraded_or_hangs() {
         node.containerd_pid().await
     };
 
+    // The hang comes first. Just after a replacement, it could count as a slow start, which may take
+    // minutes.
     let first = node.containerd_pid().await;
+    host("kill", &["-STOP", &first.to_string()]);
+    let second = replaced(first).await;
+
     install_script(&program, "touch $0.tried; exit 1");
     node.eventually("a trial", async || program.with_extension("tried").exists()).await;
     node.prints("meanwhile", run(&["env"], json!({}), json!({})), "v1").await;
-    assert_eq!(node.containerd_pid().await, first, "a broken version replaced it");
+    assert_eq!(node.containerd_pid().await, second, "a broken version replaced it");
     install_script(&program, "exec containerd \"$@\" # newer");
-    let second = replaced(first).await;
-    host("kill", &["-STOP", &second.to_string()]);
     replaced(second).await;
 
     node.prints("next", run(&["env"], json!({}), json!({})), "v1").await;

@@ -193,7 +193,9 @@ async fn pod_is_evicted_when_volume_exceeds_limit() {
     let node = TestNode::start("full").await;
     let api = node.api.clone();
     let volumes = json!([{ "name": "cache", "emptyDir": { "sizeLimit": "1Mi" } }]);
-    let path = pod(&node, "default", "web", web(&[("volumes", volumes)]));
+    let mut spec = web(&[("volumes", volumes)]);
+    spec["containers"][0]["volumeMounts"] = json!([{ "name": "cache", "mountPath": "/cache" }]);
+    let path = pod(&node, "default", "web", spec);
     let running = api.wait("the pod", |api| ready(api, &path)).await;
     let uid = running["metadata"]["uid"].as_str().unwrap();
     let volume = node.dir().join(format!("pods/{uid}/volumes/kubernetes.io~empty-dir/cache"));

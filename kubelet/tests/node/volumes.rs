@@ -296,3 +296,25 @@ async fn block_volume_is_a_device_and_missing_data_is_an_error() {
     node.eventually("the image to be removed", async || !Path::new(&image).exists()).await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn volumes_that_no_container_uses_do_not_keep_a_pod_from_starting() {
+    let node = TestNode::start("unused").await;
+    let api = &node.api;
+    let command = json!(["/bin/demo-web", "sleep", "900"]);
+    let spec = json!({
+        "terminationGracePeriodSeconds": 1,
+        "containers": [{"name": "a", "image": "kontiki.dev/demo-web:v1", "command": command}],
+        "volumes": [
+            {"name": "secret", "secret": {"secretName": "missing"}},
+            {"name": "host", "hostPath": {"path": "/missing", "type": "Directory"}},
+        ],
+    });
+    let path = pod(&node, "default", "web", spec);
+    api.wait("the pod to be ready", |api| ready(api, &path)).await;
+
+    api.delete_gracefully(&path, 0);
+    api.wait("the pod to be gone", |api| api.get(&path).is_none().then_some(())).await;
+    node.assert_nothing_left().await;
+    node.stop().await;
+}

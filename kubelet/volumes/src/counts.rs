@@ -10,7 +10,7 @@ use kontiki_api::Object;
 use kontiki_kubelet_core::spec::{PodExt, is_terminal};
 use parking_lot::Mutex;
 
-use crate::{PLUGINS, Plugin, VolumeManager, find_plugin};
+use crate::{PLUGINS, Plugin, VolumeManager, find_plugin, storage::claims::used_volumes};
 
 /// The uids of pods whose volumes are set up.
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl VolumeManager {
             PLUGINS.iter().map(|plugin| (label(*plugin), Count::default())).collect();
         for pod in pods {
             let is_prepared = self.prepared.0.lock().contains(pod.uid());
-            let plain = pod.pod_spec().volumes.iter().flatten().filter_map(find_plugin);
+            let plain = used_volumes(pod).filter_map(find_plugin);
             let plain = plain.map(|plugin| (label(plugin), is_prepared));
             let storage = self.storage.for_pod(pod.uid()).into_iter().filter_map(|volume_use| {
                 let volume = &volume_use.record.volume;

@@ -7,12 +7,15 @@ use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
 use kontiki_api::{Object, PodReferences};
 use kontiki_base::errors::error_chain;
 use kontiki_kubelet_core::{
-    cancellable::Cancellable, environment, paths::Paths, spec::PodExt, tokens::PodTokenRequest,
+    cancellable::Cancellable, environment, paths::Paths, tokens::PodTokenRequest,
 };
 
 use crate::{
     Error, MountError, MountedVolume, MountedVolumes, SetUpContext, VolumeManager, counts,
-    filesystem, find_plugin, image, in_background, metrics, payload::Tokens, storage, sub_path,
+    filesystem, find_plugin, image, in_background, metrics,
+    payload::Tokens,
+    storage::{self, claims::used_volumes},
+    sub_path,
 };
 
 impl VolumeManager {
@@ -63,7 +66,7 @@ impl VolumeManager {
 
 /// Returns the service account tokens in a pod's projected volumes.
 fn token_projections(pod: &Pod) -> impl Iterator<Item = (&str, &ServiceAccountTokenProjection)> {
-    pod.pod_spec().volumes.iter().flatten().flat_map(|volume| {
+    used_volumes(pod).flat_map(|volume| {
         let sources = volume.projected.iter().flat_map(|projected| &projected.sources).flatten();
         sources.filter_map(|source| {
             Some((volume.name.as_str(), source.service_account_token.as_ref()?))
@@ -135,7 +138,7 @@ fn set_up(
     mut mounted: BTreeMap<String, MountedVolume>,
 ) -> Result<BTreeMap<String, MountedVolume>, MountError> {
     let pod = environment.pod;
-    for volume in pod.pod_spec().volumes.iter().flatten() {
+    for volume in used_volumes(pod) {
         if storage::has_storage(volume) {
             continue;
         }

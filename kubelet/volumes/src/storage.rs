@@ -184,8 +184,20 @@ pub(crate) struct Ready {
 #[derive(Debug)]
 pub(crate) struct ExpandError {
     pub cause: Error,
-    /// Whether retrying with the same size cannot succeed.
-    pub is_infeasible: bool,
+    pub kind: ExpandFailure,
+}
+
+/// What follows from a failed expansion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ExpandFailure {
+    /// The driver was not reached, or may still be working.
+    Undecided,
+    /// The driver has given up, but may succeed at another try.
+    Failed,
+    /// The driver grows no volume that is in use. Pods may use it at its present size.
+    InUse,
+    /// The same size can never succeed.
+    Infeasible,
 }
 
 /// How full a volume is. Unknown figures are absent.

@@ -21,13 +21,13 @@ use kontiki_api::Object;
 use kontiki_base::errors::error_chain;
 use kontiki_client::ObjectKey;
 use kontiki_json::{Map, Value, json};
-use kontiki_kubelet_core::{disk_usage, spec::PodExt};
+use kontiki_kubelet_core::disk_usage;
 use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{
     Error, VolumeManager, file_access, find_plugin,
-    storage::{Usage, in_use::Use},
+    storage::{Usage, claims::used_volumes, in_use::Use},
 };
 
 /// How long a volume may take to respond.
@@ -131,13 +131,12 @@ fn store(manager: &VolumeManager, key: (String, String), claim: Option<ObjectKey
 /// The volumes of a pod that are directories of the node's disk, such as `emptyDir`.
 fn directories(manager: &VolumeManager, pod: &Pod) -> Vec<((String, String), PathBuf)> {
     let paths = manager.options.paths.clone();
-    let volumes = pod.pod_spec().volumes.iter().flatten();
     let directory = |volume: &k8s_openapi::api::core::v1::Volume| {
         let plugin = find_plugin(volume).filter(|plugin| plugin.belongs_to_pod())?;
         let key = (pod.uid().to_owned(), volume.name.clone());
         Some((key, paths.volume(pod.uid(), plugin.name(), &volume.name)))
     };
-    volumes.filter_map(directory).collect()
+    used_volumes(pod).filter_map(directory).collect()
 }
 
 async fn measure_directory(path: PathBuf) -> Option<Usage> {

@@ -53,6 +53,7 @@ features! {
     EncryptedState        6 "backups of the state are encrypted as a whole",
     Respread              6 "replicas move back to a node that has returned",
     RoleLabel             6 "servers label their Nodes `node-role.kubernetes.io/control-plane`",
+    DnsService            6 "the Service `kube-dns`",
 }
 
 /// The version that this release announces.

@@ -37,8 +37,7 @@ const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 #[must_use]
 pub fn class(ingress: &Ingress) -> Option<&str> {
     let named = ingress.spec.as_ref().and_then(|spec| spec.ingress_class_name.as_deref());
-    let annotations = ingress.metadata.annotations.as_ref();
-    named.or_else(|| annotations?.get(CLASS_ANNOTATION).map(String::as_str))
+    named.or_else(|| ingress.annotation(CLASS_ANNOTATION))
 }
 
 /// Whether workers serve the Ingresses of a class.

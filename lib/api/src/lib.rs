@@ -12,6 +12,8 @@
 //! status           metav1.Status, the body of error responses
 //! selector, taints label, field and node selectors; tolerations
 //! quantity, quota  resource quantities and quotas; resource_usage
+//! default_class    the annotations of default StorageClasses and IngressClasses
+//! dns_service      the Service of the built-in DNS, and what replaces it
 //! fencing          names of the contract between kubelets and controllers for fencing
 //! load_balancer    names of the contract between controllers and nodes for load balancers
 //! local_volumes    names of the contract between controllers, scheduler and kubelets
@@ -28,6 +30,8 @@ pub mod age;
 pub mod catalogue;
 pub mod cluster_version;
 pub mod cron;
+pub mod default_class;
+pub mod dns_service;
 pub mod drain;
 pub mod duration;
 pub mod fencing;

@@ -64,6 +64,10 @@ pub trait Object: Clone + std::fmt::Debug + Send + Sync + 'static {
     fn uid(&self) -> &str {
         self.metadata().uid.as_deref().unwrap_or_default()
     }
+    /// The value of one of its annotations.
+    fn annotation(&self, name: &str) -> Option<&str> {
+        self.metadata().annotations.as_ref()?.get(name).map(String::as_str)
+    }
     /// Whether deletion was requested.
     fn is_deleting(&self) -> bool {
         self.metadata().deletion_timestamp.is_some()

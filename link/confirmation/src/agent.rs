@@ -20,12 +20,13 @@ use kontiki_feed::SliceStore;
 use kontiki_tunnel::{Channel, ChannelError};
 use parking_lot::Mutex;
 use tokio::{
-    sync::mpsc,
+    sync::{mpsc, watch},
     time::{Instant, sleep, sleep_until, timeout},
 };
 
 use crate::{
     endpoints,
+    patience::{Awaited, Lag},
     wire::{
         Ask, ENDPOINTS_MAX, IDS_MAX, PER_NODE_MAX, QUESTIONS_MAX, Removal, ToAgent, ToServer,
         lifetime,
@@ -43,12 +44,23 @@ type IsFree = dyn Fn(u64, &[SocketAddr]) -> bool + Send + Sync;
 /// The queue of requests to one server. Each request comes with a channel for its confirmation.
 type Link = mpsc::Sender<(Ask, mpsc::Sender<()>)>;
 
+/// The wait of a terminating pod.
+pub struct Withdrawal {
+    /// Yields the pod's endpoints once no live node uses them, which may never happen.
+    pub confirmed: BoxFuture<'static, Vec<SocketAddr>>,
+    /// Ends when the pod has waited for long enough.
+    pub patience: BoxFuture<'static, ()>,
+    /// The time after which `patience` ends if no node is behind.
+    pub usual_limit: Duration,
+}
+
 /// The confirmations of one node.
 pub struct Agent {
     services: Store<Service>,
     pub(crate) slices: SliceStore,
     pub(crate) size: ClusterSize,
     pub(crate) is_free: Box<IsFree>,
+    pub(crate) lag: Lag,
     /// The request queue of each server, oldest first.
     links: Mutex<Vec<(String, Link)>>,
     next_id: AtomicU64,
@@ -65,38 +77,47 @@ impl Agent {
     ) -> Arc<Agent> {
         let links = Mutex::default();
         let next_id = AtomicU64::new(0);
-        Arc::new(Agent { services, slices, size, is_free: Box::new(is_free), links, next_id })
+        let is_free = Box::new(is_free);
+        Arc::new(Agent { services, slices, size, is_free, lag: Lag::default(), links, next_id })
     }
 
-    /// Returns a future that yields a terminating pod's endpoints once no live node uses them,
-    /// which may never happen. Returns `None` if the Services are synced and none of them removes
-    /// the pod on termination.
-    pub fn withdrawn(
-        self: &Arc<Self>,
-        pod: &Arc<Pod>,
-    ) -> Option<BoxFuture<'static, Vec<SocketAddr>>> {
+    /// Returns `None` if the Services are synced and none of them removes the pod on termination.
+    pub fn withdrawn(self: &Arc<Self>, pod: &Arc<Pod>) -> Option<Withdrawal> {
         let is_synced = self.services.revision() > 0;
         let services = self.services.namespace(pod.namespace());
         if is_synced && !services.iter().any(|service| endpoints::leaves(pod, service)) {
             return None;
         }
-        Some(self.clone().withdraw(pod.clone()).boxed())
+        let (progress, awaited) = watch::channel(Awaited::Nothing);
+        let confirmed = self.clone().withdraw(pod.clone(), progress).boxed();
+        let agent = self.clone();
+        let usual_limit = lifetime(self.size.batch_interval());
+        let patience = async move { agent.lag.patience(awaited, usual_limit).await }.boxed();
+        Some(Withdrawal { confirmed, patience, usual_limit })
     }
 
-    async fn withdraw(self: Arc<Self>, pod: Arc<Pod>) -> Vec<SocketAddr> {
+    async fn withdraw(
+        self: Arc<Self>,
+        pod: Arc<Pod>,
+        progress: watch::Sender<Awaited>,
+    ) -> Vec<SocketAddr> {
         self.services.synced().await;
         let namespace = pod.namespace();
         let removal = until(&self.size, || {
             let services = self.services.namespace(namespace);
-            endpoints::removal(&pod, &services, |service| {
-                self.slices.for_service(&ObjectKey::from_object(service))
-            })
+            let slices_of =
+                |service: &Service| self.slices.for_service(&ObjectKey::from_object(service));
+            // A pod that no slice lists gets no requests, and may never be listed.
+            let is_ready = endpoints::is_listed_as_ready(&pod, &services, slices_of);
+            progress.send_replace(if is_ready { Awaited::Slices } else { Awaited::Nothing });
+            endpoints::removal(&pod, &services, slices_of)
         });
         let removal = removal.await;
         if removal.endpoints.len() > ENDPOINTS_MAX {
             return std::future::pending().await;
         }
         if !removal.endpoints.is_empty() {
+            progress.send_replace(Awaited::Revision(removal.revision));
             // This node is checked first. When all pods of a Service terminate, they stay in the
             // rules of every node, so there is no point in sending messages about them.
             until(&self.size, || self.is_free_of(&removal).then_some(())).await;
@@ -105,6 +126,7 @@ impl Agent {
             let pod = pod.name().to_owned();
             self.ask(&Ask { id, namespace, pod, removal: removal.clone() }).await;
         }
+        progress.send_replace(Awaited::Nothing);
         removal.endpoints
     }
 

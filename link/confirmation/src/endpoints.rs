@@ -45,6 +45,17 @@ pub(crate) fn removal(
     Some(Removal { revision, endpoints: endpoints.into_iter().collect() })
 }
 
+/// Returns whether a Service that the pod is to leave still has it as a ready endpoint.
+pub(crate) fn is_listed_as_ready(
+    pod: &Pod,
+    services: &[Arc<Service>],
+    slices_of: impl Fn(&Service) -> Vec<Arc<EndpointSlice>>,
+) -> bool {
+    let left = services.iter().filter(|service| leaves(pod, service));
+    left.flat_map(|service| slices_of(service))
+        .any(|slice| slice.endpoint_of(pod.uid()).is_some_and(Endpoint::is_ready))
+}
+
 /// Returns the address of an entry with each port of its slice.
 pub(crate) fn addresses(
     slice: &EndpointSlice,

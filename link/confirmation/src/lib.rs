@@ -10,7 +10,7 @@
 //! report, such as one of release 0.3.0, gets a `Check` for each pod, and answers with `Free`.
 //!
 //! Messages travel on channels of the tunnels, and all state is in memory. There is no negative
-//! response: after any failure, the end of [`patience`] ends the wait.
+//! response: after any failure, the end of [`Withdrawal::patience`] ends the wait.
 
 mod agent;
 mod ended;
@@ -21,11 +21,10 @@ mod server;
 mod wire;
 
 pub use self::{
-    agent::Agent,
-    patience::patience,
+    agent::{Agent, Withdrawal},
     reporter::Reporter,
     server::{Cluster, Server},
-    wire::{CHANNEL, REPORT_CHANNEL, lifetime},
+    wire::{CHANNEL, REPORT_CHANNEL},
 };
 
 #[cfg(test)]

@@ -1,70 +1,107 @@
 //! Decides how long a pod waits for its confirmation.
 //!
-//! Nodes stay with a server that hangs for longer than a pod usually waits, and learn of no ended
-//! endpoint meanwhile. The pod's node sees the same server miss its heartbeats, and waits for them.
+//! While a server fails, the pod's end can take longer than usual to reach the EndpointSlices, or the
+//! nodes of that server. Nobody can tell soon what is wrong with a server, but the others know which
+//! revision each node has reached. So a pod asks them, and waits for nodes that are behind.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
-use kontiki_client::{Standing, Standings};
+use parking_lot::Mutex;
 use tokio::{
-    sync::watch,
-    time::{sleep, timeout},
+    sync::{broadcast, watch},
+    time::{Instant, sleep, timeout},
 };
 
-/// A pod waits for this many lifetimes at most. Nodes need about two of them to leave a server.
-const LIFETIMES_MAX: u32 = 3;
+use crate::wire::LOWEST_MAX;
 
-/// Returns when `lifetime` has passed since the call, or since a server was last found hanging.
-pub async fn patience(mut standings: watch::Receiver<Standings>, lifetime: Duration) {
-    let calm = async {
-        while standings.wait_for(|now| !has_hanging_server(now)).await.is_ok() {
-            if timeout(lifetime, standings.wait_for(has_hanging_server)).await.is_err() {
+/// The longest that nodes which are behind prolong a wait. They leave a failing server within 8 s.
+const DELAY_MAX: Duration = Duration::from_secs(10);
+/// The number of answers that a pod may have left unread. A cluster has fewer servers.
+const ANSWERS_MAX: usize = 16;
+/// The number of revisions that are remembered as obstacles.
+const OBSTACLES_MAX: usize = 4 * LOWEST_MAX;
+
+/// What has to reach all nodes before a pod can be confirmed.
+#[derive(Clone, Copy)]
+pub(crate) enum Awaited {
+    /// This node's EndpointSlices still list the pod as ready.
+    Slices,
+    Revision(u64),
+    Nothing,
+}
+
+/// What the servers say about the nodes that are furthest behind.
+pub(crate) struct Lag {
+    questions: watch::Sender<()>,
+    answers: broadcast::Sender<Vec<u64>>,
+    /// The revisions that have last kept pods waiting, and since when. The oldest is first.
+    obstacles: Mutex<VecDeque<(u64, Instant)>>,
+}
+
+impl Default for Lag {
+    fn default() -> Lag {
+        Lag {
+            questions: watch::Sender::new(()),
+            answers: broadcast::Sender::new(ANSWERS_MAX),
+            obstacles: Mutex::default(),
+        }
+    }
+}
+
+impl Lag {
+    /// The receiver changes whenever the servers are to be asked.
+    pub(crate) fn questions(&self) -> watch::Receiver<()> {
+        self.questions.subscribe()
+    }
+
+    /// Takes a server's answer: the lowest revisions that nodes report to it.
+    pub(crate) fn record_lowest(&self, revisions: Vec<u64>) {
+        let _ = self.answers.send(revisions);
+    }
+
+    /// Returns when `lifetime` has passed since the call, or since a node was last found behind.
+    pub(crate) async fn patience(&self, awaited: watch::Receiver<Awaited>, lifetime: Duration) {
+        // Most pods have stopped before the first half is over, and cause no question.
+        let half = lifetime / 2;
+        let prolonged = async {
+            sleep(half).await;
+            while timeout(half, self.find_node_behind(&awaited)).await.is_ok() {
+                sleep(half).await;
+            }
+        };
+        let _ = timeout(lifetime + DELAY_MAX, prolonged).await;
+    }
+
+    /// Asks all servers once, and returns only if one of them knows a node that is worth waiting for.
+    async fn find_node_behind(&self, awaited: &watch::Receiver<Awaited>) {
+        let wanted = match *awaited.borrow() {
+            Awaited::Slices => Some(u64::MAX),
+            Awaited::Revision(revision) => Some(revision),
+            Awaited::Nothing => None,
+        };
+        let Some(wanted) = wanted else { return std::future::pending().await };
+        let mut answers = self.answers.subscribe();
+        self.questions.send_replace(());
+        loop {
+            let lowest = answers.recv().await.unwrap_or_default();
+            // All of them are looked at, so that their times run together.
+            let behind = lowest.into_iter().filter(|revision| *revision < wanted);
+            if behind.filter(|revision| self.may_advance(*revision)).count() > 0 {
                 return;
             }
-            // Heartbeats that have ended must not shorten the wait, nor make this loop spin.
-            if standings.has_changed().is_err() {
-                break;
-            }
         }
-        sleep(lifetime).await;
-    };
-    let _ = timeout(lifetime * LIFETIMES_MAX, calm).await;
-}
+    }
 
-/// If all servers are late, no node moves, and this node may be the one that is cut off.
-fn has_hanging_server(standings: &Standings) -> bool {
-    let has = |wanted| standings.values().any(|standing| *standing == wanted);
-    has(Standing::Late) && has(Standing::Answering)
-}
-
-#[cfg(test)]
-mod tests {
-    use kontiki_client::Standing::*;
-    use tokio::time::{Instant, sleep_until};
-
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_pod_waits_until_the_nodes_have_left_a_server_that_hangs() {
-        // Each change is the time in milliseconds, and the standings of two servers from then on.
-        for (changes, expected) in [
-            (&[][..], 2_000),
-            (&[(0, [Silent, Answering])], 2_000),
-            (&[(0, [Late, Late])], 2_000),
-            (&[(1_000, [Late, Answering]), (3_000, [Silent, Answering])], 5_000),
-            (&[(0, [Late, Answering]), (500, [Answering, Answering])], 2_500),
-            (&[(0, [Late, Answering])], 6_000),
-        ] {
-            let start = Instant::now();
-            let (sender, standings) = watch::channel(Standings::new());
-            let changing = async {
-                for (millis, [first, second]) in changes {
-                    sleep_until(start + Duration::from_millis(*millis)).await;
-                    sender.send_replace([("a".into(), *first), ("b".into(), *second)].into());
-                }
-            };
-            tokio::join!(patience(standings, Duration::from_secs(2)), changing);
-            assert_eq!(start.elapsed().as_millis(), expected, "{changes:?}");
+    /// A node that stays behind must not delay all later pods too.
+    fn may_advance(&self, revision: u64) -> bool {
+        let mut obstacles = self.obstacles.lock();
+        if let Some((_, since)) = obstacles.iter().find(|(known, _)| *known == revision) {
+            return since.elapsed() < DELAY_MAX;
         }
+        if obstacles.len() == OBSTACLES_MAX {
+            obstacles.pop_front();
+        }
+        obstacles.push_back((revision, Instant::now()));
+        true
     }
 }

@@ -1,6 +1,7 @@
 //! Tells every server how far this node's rules have come, and which ended endpoints it still uses.
+//! The same channel carries the questions of pods that [wait for nodes](crate::patience).
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use kontiki_base::backoff::Backoff;
 use kontiki_client::ClusterSize;
@@ -16,7 +17,7 @@ use crate::{
     Agent,
     agent::{POLL_INTERVAL, POLL_MAX},
     ended::EndedEndpoints,
-    wire::Report,
+    wire::{Report, Reporting},
 };
 
 /// In a larger cluster, reports are sent only together with heartbeats.
@@ -66,28 +67,53 @@ impl Reporter {
         let mut changes = self.changes.clone();
         let mut backoff = Backoff::new(POLL_INTERVAL, POLL_MAX);
         let mut sent = None;
+        let mut questions = self.agent.lag.questions();
+        let mut is_asking = false;
         loop {
             changes.mark_unchanged();
             let (report, is_settled) = self.look();
             if sent.as_ref() != Some(&report) {
-                channel.sender.send(&report).await?;
+                channel.sender.send(&Reporting::Report(report.clone())).await?;
                 sent = Some(report);
             }
-            if self.agent.size.batch_interval() > ClusterSize::batch_interval_for(PROMPT_NODES_MAX)
-            {
-                beats.changed().await.map_err(|_| ChannelError::Closed)?;
-                continue;
-            }
-            let is_polling = !is_settled && backoff.failures() < POLLS_MAX;
-            tokio::select! { biased;
-                Ok(()) = changes.changed() => {
-                    backoff.reset();
-                    sleep(RULES_DELAY).await;
+            let mut due = pin!(self.next_look(&mut changes, &mut beats, &mut backoff, is_settled));
+            loop {
+                tokio::select! { biased;
+                    outcome = &mut due => break outcome?,
+                    lowest = channel.receiver.receive() => {
+                        self.agent.lag.record_lowest(lowest?);
+                        is_asking = false;
+                    }
+                    // Pods share the questions, so that many of them cannot hold up the reports.
+                    Ok(()) = questions.changed(), if !is_asking => {
+                        channel.sender.send(&Reporting::AskLowest).await?;
+                        is_asking = true;
+                    }
                 }
-                beat = beats.changed() => beat.map_err(|_| ChannelError::Closed)?,
-                () = sleep(backoff.next_exact_delay()), if is_polling => {}
             }
         }
+    }
+
+    /// Waits until the report may have to be renewed.
+    async fn next_look<T>(
+        &self,
+        changes: &mut watch::Receiver<()>,
+        beats: &mut watch::Receiver<T>,
+        backoff: &mut Backoff,
+        is_settled: bool,
+    ) -> Result<(), ChannelError> {
+        let is_prompt =
+            self.agent.size.batch_interval() <= ClusterSize::batch_interval_for(PROMPT_NODES_MAX);
+        let is_polling = is_prompt && !is_settled && backoff.failures() < POLLS_MAX;
+        tokio::select! { biased;
+            Ok(()) = changes.changed(), if is_prompt => {
+                backoff.reset();
+                sleep(RULES_DELAY).await;
+            }
+            beat = beats.changed() => beat.map_err(|_| ChannelError::Closed)?,
+            () = sleep(backoff.next_exact_delay()), if is_polling => {}
+        }
+        Ok(())
     }
 
     /// Returns the report, and whether it stays the same until a slice changes.

@@ -25,7 +25,7 @@ use tokio::{
 
 use self::requests::{NodeIndex, PendingRequests};
 use crate::wire::{
-    Ask, ENDPOINTS_MAX, Encoded, PER_NODE_MAX, TO_SERVER_BYTES_MAX, ToAgent, ToServer,
+    Ask, ENDPOINTS_MAX, Encoded, PER_NODE_MAX, Reporting, TO_SERVER_BYTES_MAX, ToAgent, ToServer,
 };
 
 /// The number of messages from a node after which the server briefly stops reading its channel.
@@ -76,19 +76,32 @@ impl Server {
 
     /// Takes the reports of one node until its channel ends.
     pub async fn take_reports(self: Arc<Self>, mut channel: Channel) {
-        let node = channel.peer.as_str();
+        let node = channel.peer.clone();
         let number = self.report_channels.fetch_add(1, Relaxed);
-        let _withdrawal = OnDrop(|| self.requests.lock().withdraw_report(node, number));
+        let _withdrawal = OnDrop(|| self.requests.lock().withdraw_report(&node, number));
         loop {
             for _ in 0..REPORT_BURST {
-                match channel.receiver.receive().await {
-                    Ok(Some(report)) => self.requests.lock().record_report(node, number, report),
-                    Ok(None) => self.requests.lock().withdraw_report(node, number),
-                    Err(error) => return tracing::debug!(node, "reports have ended: {error}"),
+                if let Err(error) = self.take_report(&mut channel, number).await {
+                    return tracing::debug!(node, "reports have ended: {error}");
                 }
             }
             sleep(BURST_PAUSE).await;
         }
+    }
+
+    async fn take_report(&self, channel: &mut Channel, number: u64) -> Result<(), ChannelError> {
+        let node = &channel.peer;
+        match channel.receiver.receive().await? {
+            Reporting::Report(Some(report)) => {
+                self.requests.lock().record_report(node, number, report);
+            }
+            Reporting::Report(None) => self.requests.lock().withdraw_report(node, number),
+            Reporting::AskLowest => {
+                let lowest = self.requests.lock().lowest_revisions();
+                channel.sender.send(&lowest).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Serves the channel of one node until it ends.

@@ -1,5 +1,6 @@
 //! Agents and servers on channels in memory, with a paused clock.
 
+mod patience;
 mod reports;
 
 use std::{
@@ -158,7 +159,7 @@ async fn the_slowest_live_node_decides() {
         }
         let started = Instant::now();
         sleep(Duration::from_millis(1)).await;
-        let outcome = timeout(LIFETIME, own.withdrawn(&pod("web")).unwrap()).await;
+        let outcome = timeout(LIFETIME, own.withdrawn(&pod("web")).unwrap().confirmed).await;
         let took = outcome.ok().map(|_| started.elapsed().as_millis() / 100);
         assert_eq!(took, expected, "{others:?}");
     }
@@ -174,7 +175,10 @@ async fn another_server_is_asked_if_one_is_silent() {
     let (mut silent, far) = Channel::pair("a", "silent");
     tasks.spawn_infallible(TASK, own.clone().serve(far));
     sleep(Duration::from_millis(1)).await;
-    assert_eq!(timeout(LIFETIME, own.withdrawn(&pod("web")).unwrap()).await, Ok(vec![endpoint()]));
+    assert_eq!(
+        timeout(LIFETIME, own.withdrawn(&pod("web")).unwrap().confirmed).await,
+        Ok(vec![endpoint()])
+    );
     let asked = timeout(LIFETIME, silent.receiver.receive::<ToServer>()).await;
     assert!(matches!(asked, Ok(Ok(ToServer::Ask(_)))));
 }
@@ -186,7 +190,7 @@ async fn a_server_is_asked_again_when_it_has_forgotten_the_request() {
     let own = agent(0);
     tasks.spawn_infallible(TASK, own.clone().serve(connect(&server, "a", &tasks)));
     tasks.spawn_infallible(TASK, agent(3_000).serve(connect(&server, "b", &tasks)));
-    let confirmed = timeout(2 * LIFETIME, own.withdrawn(&pod("web")).unwrap()).await;
+    let confirmed = timeout(2 * LIFETIME, own.withdrawn(&pod("web")).unwrap().confirmed).await;
     assert_eq!(confirmed, Ok(vec![endpoint()]));
 }
 

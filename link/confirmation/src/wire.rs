@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The name of the channel on tunnels.
 pub const CHANNEL: &str = "confirmations";
-/// The name of the channel on which a node sends its [`Report`]s. It sends `null` while it uses too
-/// many endpoints to name them, and then gets checks.
+/// The name of the channel on which a node sends [`Reporting`] messages.
 pub const REPORT_CHANNEL: &str = "endpoint-reports";
 
 /// How long a request is kept in a small cluster.
@@ -20,15 +19,27 @@ pub(crate) const PER_NODE_MAX: usize = 256;
 pub(crate) const ENDPOINTS_MAX: usize = 128;
 /// The maximum number of endpoints in a report. It keeps a report within the limit of a channel.
 pub(crate) const IN_USE_MAX: usize = 1_000;
+/// The maximum number of revisions in an answer. Nodes that stay behind hide others only beyond it.
+pub(crate) const LOWEST_MAX: usize = 32;
 /// The maximum number of ids in one message.
 pub(crate) const IDS_MAX: usize = 256;
 /// The maximum size of a message to a server. Messages within the limits above are smaller.
 pub(crate) const TO_SERVER_BYTES_MAX: usize = 8 << 10;
 
-/// Returns how long a request is kept and a kubelet waits. The change has to reach the pod's node,
+/// Returns how long a request is kept and a pod usually waits. The change has to reach the pod's node,
 /// and then the request has to reach all other nodes. Each step may take one batch interval.
-pub fn lifetime(batch_interval: Duration) -> Duration {
+pub(crate) fn lifetime(batch_interval: Duration) -> Duration {
     LIFETIME + 2 * batch_interval
+}
+
+/// A node's message on the channel of reports.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Reporting {
+    /// It is `None` while the node uses too many endpoints to name them. The node then gets checks.
+    Report(Option<Report>),
+    /// The server is to answer with a list of the lowest revisions that nodes report, in order.
+    AskLowest,
 }
 
 /// What a node still does with endpoints that have ended. Each report replaces the previous one.

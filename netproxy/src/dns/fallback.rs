@@ -14,6 +14,9 @@
 //!
 //! Both addresses belong to the node, and policies treat them as CoreDNS. So pods may reach only
 //! port 53 at these addresses.
+//!
+//! The plugin `portmap` applies a pod's host port to all addresses of the node. The kernel stops at the
+//! first rule that translates a connection, so an earlier one translates the DNS address to itself.
 
 use std::{fmt::Write, net::IpAddr};
 
@@ -48,6 +51,8 @@ pub struct Fallback {
     pub own: Vec<IpNet>,
     /// The addresses at which other nodes answer.
     pub others: Vec<IpAddr>,
+    /// Those of `servers` that a Service has taken over. Its rules need tracked queries.
+    pub replaced: Vec<IpAddr>,
 }
 
 impl Fallback {
@@ -65,13 +70,14 @@ impl Fallback {
             pods: pods.to_vec(),
             own: own_node.into_iter().flat_map(routes::pod_ranges).collect(),
             others: ranges.take(OTHERS_MAX).flatten().map(|range| range.network()).collect(),
+            replaced: Vec::new(),
         }
     }
 
     /// The commands that replace the table.
     pub fn rules(&self) -> String {
-        let mut chains: [Vec<String>; 5] = Default::default();
-        let [input, prerouting, output, nat, others] = &mut chains;
+        let mut chains: [Vec<String>; 7] = Default::default();
+        let [input, prerouting, output, nat, nat_output, postrouting, others] = &mut chains;
         for family in Family::ALL {
             let ip = if family == Family::V4 { "ip" } else { "ip6" };
             let servers: Vec<IpAddr> = self
@@ -84,7 +90,6 @@ impl Fallback {
             let own = in_family(&self.own, family);
             let Some(server) = servers.first() else { continue };
             let at = |ranges: &[IpNet]| list(ranges.iter().map(IpNet::network));
-            let (from, to) = (list(&own), list(&servers));
             let ports = "meta l4proto { tcp, udp } th dport 53";
             if !all.is_empty() {
                 let (all, here) = (list(&all), at(&own));
@@ -102,25 +107,40 @@ impl Fallback {
                 }
                 input.push(format!("{ip} saddr {all} {ip} daddr {both} iifname != \"lo\" drop"));
             }
+            // The node's own queries have the address as their source, to which no pod can answer.
+            for server in servers.iter().filter(|server| self.replaced.contains(server)) {
+                postrouting.push(format!("{ip} saddr {server} ct status dnat masquerade"));
+            }
             let addresses =
                 self.others.iter().copied().filter(|ip| Family::from_address(*ip) == family);
             let target = any_of(&addresses.collect::<Vec<_>>());
-            let Some(target) = target.filter(|_| !own.is_empty()) else { continue };
+            let mut kept = servers;
+            kept.retain(|server| !self.replaced.contains(server));
+            let to_itself = |server| format!("{ip} daddr {server} {ports} dnat {ip} to {server}");
+            nat_output.extend(kept.iter().map(to_itself));
+            let Some(target) = target.filter(|_| !own.is_empty() && !kept.is_empty()) else {
+                continue;
+            };
+            let from = list(&own);
+            let to = list(&kept);
             let listens = "socket wildcard 0";
             prerouting
                 .push(format!("{ip} daddr {to} {ip} saddr {from} udp dport 53 {listens} notrack"));
             output.push(format!("{ip} saddr {to} {ip} daddr {from} udp sport 53 notrack"));
             nat.push(format!("{ip} saddr {from} {ip} daddr {to} {ports} jump {OTHERS}"));
             if others.is_empty() {
-                others.push(format!("{listens} accept"));
+                others.push(format!("{listens} return"));
             }
             others.push(format!("meta nfproto {} dnat {ip} to {target}", protocol(family)));
         }
+        nat.extend(nat_output.iter().cloned());
         let heads = [
             ("input", Some("type filter hook input priority filter; policy accept;")),
             ("prerouting", Some("type filter hook prerouting priority raw; policy accept;")),
             ("output", Some("type filter hook output priority raw; policy accept;")),
-            ("nat-prerouting", Some("type nat hook prerouting priority dstnat; policy accept;")),
+            ("nat-prerouting", Some("type nat hook prerouting priority -101; policy accept;")),
+            ("nat-output", Some("type nat hook output priority -101; policy accept;")),
+            ("nat-postrouting", Some("type nat hook postrouting priority srcnat; policy accept;")),
             (OTHERS, None),
         ];
         let mut text = format!("add table {TABLE}\ndelete table {TABLE}\nadd table {TABLE}\n");
@@ -196,6 +216,11 @@ impl Rules {
         self.written = result.is_ok().then_some(wanted);
     }
 
+    /// Whether the written rules leave exactly these addresses to Services.
+    pub(crate) fn leave_to_services(&self, replaced: &[IpAddr]) -> bool {
+        self.written.as_ref().map_or(replaced.is_empty(), |written| written.replaced == replaced)
+    }
+
     /// Returns when another program has changed the rules, so that they need a write. Cancel safe.
     pub(crate) async fn changed(&mut self) {
         let Some(check) = &mut self.check else { return std::future::pending().await };
@@ -253,8 +278,13 @@ mod tests {
             add table inet kontiki-dns
             delete table inet kontiki-dns
             add table inet kontiki-dns
-            add chain inet kontiki-dns nat-prerouting { type nat hook prerouting priority dstnat; policy accept; }
+            add chain inet kontiki-dns nat-output { type nat hook output priority -101; policy accept; }
+            add rule inet kontiki-dns nat-output ip daddr 10.43.0.10 meta l4proto { tcp, udp } th dport 53 dnat ip to 10.43.0.10
+            add rule inet kontiki-dns nat-output ip6 daddr fd43::a meta l4proto { tcp, udp } th dport 53 dnat ip6 to fd43::a
+            add chain inet kontiki-dns nat-prerouting { type nat hook prerouting priority -101; policy accept; }
             add rule inet kontiki-dns nat-prerouting ip saddr { 10.42.0.0/16 } ip daddr { 10.42.0.0 } meta l4proto { tcp, udp } th dport 53 dnat ip to 10.43.0.10
+            add rule inet kontiki-dns nat-prerouting ip daddr 10.43.0.10 meta l4proto { tcp, udp } th dport 53 dnat ip to 10.43.0.10
+            add rule inet kontiki-dns nat-prerouting ip6 daddr fd43::a meta l4proto { tcp, udp } th dport 53 dnat ip6 to fd43::a
             add chain inet kontiki-dns input { type filter hook input priority filter; policy accept; }
             add rule inet kontiki-dns input meta l4proto { tcp, udp } th dport 53 accept
             add rule inet kontiki-dns input ct direction reply accept
@@ -262,6 +292,21 @@ mod tests {
             add rule inet kontiki-dns input ip6 saddr { fd42::/48 } ip6 daddr { fd43::a } iifname != "lo" drop
         "#]]
         .assert_eq(&fallback(&[node("n1", true, &["10.42.0.0/24"])], "n1").rules());
+    }
+
+    #[test]
+    fn queries_to_a_replaced_address_are_left_to_its_service() {
+        let nodes = [
+            node("n1", true, &["10.42.0.0/24", "fd42:0:0:1::/64"]),
+            node("n2", true, &["10.42.1.0/24", "fd42:0:0:2::/64"]),
+        ];
+        let replaced = vec![[10, 43, 0, 10].into()];
+        let rules = Fallback { replaced, ..fallback(&nodes, "n1") }.rules();
+        let diverts = |rule: &&str| rule.contains("notrack") || rule.contains("jump");
+        let diverting = Vec::from_iter(rules.lines().filter(diverts));
+        assert_eq!(diverting.len(), 3);
+        assert!(rules.contains("nat-postrouting ip saddr 10.43.0.10 ct status dnat masquerade"));
+        assert!(diverting.iter().all(|rule| rule.contains("fd43::a")), "{diverting:?}");
     }
 
     #[test]
@@ -276,14 +321,19 @@ mod tests {
             delete table inet kontiki-dns
             add table inet kontiki-dns
             add chain inet kontiki-dns other-nodes
-            add rule inet kontiki-dns other-nodes socket wildcard 0 accept
+            add rule inet kontiki-dns other-nodes socket wildcard 0 return
             add rule inet kontiki-dns other-nodes meta nfproto ipv4 dnat ip to numgen random mod 2 map { 0 : 10.42.1.0, 1 : 10.42.2.0 }
             add rule inet kontiki-dns other-nodes meta nfproto ipv6 dnat ip6 to fd42:0:0:2::
-            add chain inet kontiki-dns nat-prerouting { type nat hook prerouting priority dstnat; policy accept; }
+            add chain inet kontiki-dns nat-output { type nat hook output priority -101; policy accept; }
+            add rule inet kontiki-dns nat-output ip daddr 10.43.0.10 meta l4proto { tcp, udp } th dport 53 dnat ip to 10.43.0.10
+            add rule inet kontiki-dns nat-output ip6 daddr fd43::a meta l4proto { tcp, udp } th dport 53 dnat ip6 to fd43::a
+            add chain inet kontiki-dns nat-prerouting { type nat hook prerouting priority -101; policy accept; }
             add rule inet kontiki-dns nat-prerouting ip saddr { 10.42.0.0/16 } ip daddr { 10.42.0.0 } meta l4proto { tcp, udp } th dport 53 dnat ip to 10.43.0.10
             add rule inet kontiki-dns nat-prerouting ip saddr { 10.42.0.0/24 } ip daddr { 10.43.0.10 } meta l4proto { tcp, udp } th dport 53 jump other-nodes
             add rule inet kontiki-dns nat-prerouting ip6 saddr { fd42::/48 } ip6 daddr { fd42:0:0:1:: } meta l4proto { tcp, udp } th dport 53 dnat ip6 to fd43::a
             add rule inet kontiki-dns nat-prerouting ip6 saddr { fd42:0:0:1::/64 } ip6 daddr { fd43::a } meta l4proto { tcp, udp } th dport 53 jump other-nodes
+            add rule inet kontiki-dns nat-prerouting ip daddr 10.43.0.10 meta l4proto { tcp, udp } th dport 53 dnat ip to 10.43.0.10
+            add rule inet kontiki-dns nat-prerouting ip6 daddr fd43::a meta l4proto { tcp, udp } th dport 53 dnat ip6 to fd43::a
             add chain inet kontiki-dns output { type filter hook output priority raw; policy accept; }
             add rule inet kontiki-dns output ip saddr { 10.43.0.10 } ip daddr { 10.42.0.0/24 } udp sport 53 notrack
             add rule inet kontiki-dns output ip6 saddr { fd43::a } ip6 daddr { fd42:0:0:1::/64 } udp sport 53 notrack

@@ -11,7 +11,10 @@ use super::options::Options;
 use crate::{
     announce::offers::Offers,
     conntrack,
-    dns::fallback::{self, Fallback},
+    dns::{
+        fallback::{self, Fallback},
+        takeover,
+    },
     firewall::Firewall,
     listeners::Listeners,
     metrics::METRICS,
@@ -41,7 +44,8 @@ pub(super) fn choose_fallback(
         // may give that address to a pod, so no nodes are chosen if there is a plugin.
         let nodes = state.nodes().filter(|_| !options.has_network_plugin());
         let nodes: Vec<&Node> = nodes.map(AsRef::as_ref).collect();
-        Fallback::new(dns_addresses, cluster_cidrs, &nodes, node_name)
+        let replaced = takeover::replaced(dns_addresses, &state);
+        Fallback { replaced, ..Fallback::new(dns_addresses, cluster_cidrs, &nodes, node_name) }
     };
     policies.set_dns([&dns_addresses[..], &fallback.others].concat());
     Some(fallback)
@@ -140,6 +144,10 @@ impl KernelState<'_> {
         }
         if pending.nodes || self.needs_full_sync {
             name_proxy(observed, self.policies);
+        }
+        let dns_addresses = &self.options.dns_addresses;
+        let replaced = takeover::replaced(dns_addresses, &observed.read());
+        if pending.nodes || self.needs_full_sync || !self.fallback.leave_to_services(&replaced) {
             self.sync_fallback(observed).await;
         }
         let mut endpoints = Vec::new();
@@ -160,8 +168,9 @@ impl KernelState<'_> {
                 let in_use = shared.map(|service| plan::ports_in_use(service, &slices, here));
                 self.listeners.set_in_use(key, in_use);
                 self.offers.set(key, service.map(|service| &**service), &slices, name);
-                let routes =
-                    service.map(|service| plan::routes(service, &slices, here)).unwrap_or_default();
+                let routes = service.map_or_else(Vec::new, |service| {
+                    takeover::guard(plan::routes(service, &slices, here), service, dns_addresses)
+                });
                 endpoints.push((key.clone(), routed::endpoints(&routes)));
                 (key.clone(), routes)
             });

@@ -10,6 +10,7 @@ use std::{
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::Object;
 use kontiki_netproxy::dns::fallback::Fallback;
+use socket2::SockRef;
 
 use crate::world::{World, inside, within};
 
@@ -132,6 +133,44 @@ fn other_node_answers_while_own_dns_server_is_gone() {
             drop((own, only));
             let refused = ask(&client, dns, &[]).expect_err("no server is left");
             assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused, "{dns}");
+        }
+    });
+}
+
+#[test]
+fn a_host_port_of_another_program_gets_no_queries() {
+    // Like `portmap`, this matches all local addresses, and is added after the node's rules.
+    const HOST_PORT: &str = "nft -f - <<END
+table inet foreign {
+  chain ports {
+    meta nfproto ipv4 meta l4proto { tcp, udp } th dport 53 dnat ip to 10.99.0.1
+    meta nfproto ipv6 meta l4proto { tcp, udp } th dport 53 dnat ip6 to fd99::1
+  }
+  chain pre { type nat hook prerouting priority -100; fib daddr type local jump ports; }
+  chain out { type nat hook output priority -100; fib daddr type local jump ports; }
+}
+END";
+    inside(|| {
+        let _world = World::new();
+        let run = |script| Command::new("bash").args(["-c", script]).status().unwrap().success();
+        assert!(run(SETUP));
+        write_rules("node", "n1");
+        assert!(run(HOST_PORT));
+        let _host_port = within("outside", || TcpListener::bind("[::]:53")).unwrap();
+        let connect = |client, address: &str| {
+            let address = address.parse().expect("an address");
+            within(client, || TcpStream::connect_timeout(&address, 10 * TIMEOUT))
+        };
+        connect("pod1", "10.99.0.11:53").expect("the host port works at the node's address");
+        for Network { dns, .. } in NETWORKS {
+            let own = Server::start("node", dns);
+            own.streams.set_nonblocking(false).unwrap();
+            SockRef::from(&own.streams).set_read_timeout(Some(10 * TIMEOUT)).unwrap();
+            for client in ["pod1", "node"] {
+                let stream = connect(client, dns).expect("a server listens");
+                let (_, peer) = own.streams.accept().expect("the node's server gets the query");
+                assert_eq!(peer, stream.local_addr().unwrap(), "from {client} to {dns}");
+            }
         }
     });
 }

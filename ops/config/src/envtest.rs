@@ -120,6 +120,7 @@ impl EnvtestSettings {
         options.advertise_port = self.secure_port();
         options.switches = features::switches(self.feature_gates.as_deref());
         options.has_dns = false;
+        options.dns_addresses.clear();
         options.has_ingress = false;
         options.has_local_volumes = false;
         Ok(())

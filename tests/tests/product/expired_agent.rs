@@ -2,8 +2,10 @@
 
 use std::{fs, process::Command, time::Duration};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use http::Method;
 use kontiki_base::pki::{Authority, CertificateRequest};
+use kontiki_json::Value;
 use kontiki_tests::{command, eventually, server::Server};
 
 /// The command of an agent that needs no privileges. It keeps its data beside the server's.
@@ -55,4 +57,25 @@ async fn token_replaces_a_certificate_that_expires_before_or_after_the_start() -
 
     expire_after(&server, Duration::from_secs(2))?;
     join(&server).await
+}
+
+/// An agent that dies just after it has created its Node must be able to join again at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn node_is_created_with_the_mark_of_its_machine() -> Result<()> {
+    let mut server = Server::new("one")?;
+    server.start_ready().await?;
+    let before = server.get("/api/v1/nodes").await?;
+    let revision = before["metadata"]["resourceVersion"].as_str().context("no revision")?;
+    let mut command = tokio::process::Command::from(agent(&server)?);
+    command.args(["--token", &server.token("agent").await?]);
+    let mut process = command.kill_on_drop(true).spawn()?;
+    eventually("the Node exists", || server.get("/api/v1/nodes/w-00001")).await?;
+    process.kill().await?;
+
+    let path = format!("/api/v1/nodes?watch=true&resourceVersion={revision}&timeoutSeconds=1");
+    let events = server.client()?.call(Method::GET, &path, None).await?.body;
+    let first = Value::parse(events.split(|byte| *byte == b'\n').next().unwrap_or_default())?;
+    let mark = &first["object"]["metadata"]["annotations"]["kontiki.dev/name-holder"];
+    assert!(first["type"] == "ADDED" && !mark.is_null(), "{first}");
+    Ok(())
 }

@@ -159,7 +159,11 @@ impl Strategy for PodStrategy {
         if runs_nowhere || matches!(phase, "Succeeded" | "Failed") {
             return GracefulDeletion::Period(0);
         }
-        GracefulDeletion::Period(if seconds < 0 { 1 } else { seconds })
+        match seconds {
+            0 => GracefulDeletion::Forced,
+            ..0 => GracefulDeletion::Period(1),
+            _ => GracefulDeletion::Period(seconds),
+        }
     }
 
     fn returns_deleted_object(&self) -> bool {

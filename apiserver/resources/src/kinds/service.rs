@@ -8,6 +8,7 @@ mod validate;
 mod warnings;
 
 use kontiki_api::{
+    dns_service,
     field::{Error, Errors, Path},
     k8s_openapi::api::core::v1::Service,
     names,
@@ -145,7 +146,10 @@ impl Strategy for ServiceStrategy {
     fn reservations(&self, object: &Value) -> Vec<Reservation> {
         let spec = &object["spec"];
         let mut reservations = Vec::new();
-        for (index, address) in allocate::cluster_ips(spec).into_iter().enumerate() {
+        // The Service of the built-in DNS leaves its address to any other DNS server.
+        let is_yielding = dns_service::is_built_in_value(object);
+        let addresses = allocate::cluster_ips(spec).into_iter().filter(|_| !is_yielding);
+        for (index, address) in addresses.enumerate() {
             let at = Path::new("spec").child("clusterIPs").index(index);
             let detail =
                 format!("failed to allocate IP {address}: provided IP is already allocated");

@@ -380,7 +380,7 @@ fn only_scheduled_pods_are_deleted_gracefully() {
     let running = json!({"spec": {"nodeName": "n", "terminationGracePeriodSeconds": 30}});
     assert_eq!(strategy.check_graceful_delete(&running, None), GracefulDeletion::Period(30));
     assert_eq!(strategy.check_graceful_delete(&running, Some(5)), GracefulDeletion::Period(5));
-    assert_eq!(strategy.check_graceful_delete(&running, Some(0)), GracefulDeletion::Period(0));
+    assert_eq!(strategy.check_graceful_delete(&running, Some(0)), GracefulDeletion::Forced);
     let pending = json!({"spec": {"terminationGracePeriodSeconds": 30}});
     assert_eq!(strategy.check_graceful_delete(&pending, None), GracefulDeletion::Period(0));
 }

@@ -1,6 +1,6 @@
 //! StorageClasses, VolumeAttributesClasses, VolumeAttachments and CSI kinds.
 
-use kontiki_api::meta;
+use kontiki_api::{default_class::STORAGE_MARKS, meta};
 use kontiki_json::Value;
 
 use super::{Column, Printer, age_of, column, number, text_or};
@@ -27,12 +27,8 @@ pub(super) const STORAGE_CLASS: Printer = Printer {
         column("Age"),
     ],
     cells: |class, now| {
-        let is_default = [
-            "storageclass.kubernetes.io/is-default-class",
-            "storageclass.beta.kubernetes.io/is-default-class",
-        ]
-        .iter()
-        .any(|key| meta::annotation(class, key) == Some("true"));
+        let is_default =
+            STORAGE_MARKS.iter().any(|key| meta::annotation(class, key) == Some("true"));
         let name = meta::name(class);
         vec![
             if is_default { format!("{name} (default)") } else { name.to_owned() }.into(),

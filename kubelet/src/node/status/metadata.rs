@@ -59,6 +59,7 @@ pub fn registration(
     node.metadata.name = Some(options.node_name.clone());
     node.metadata.labels = Some(default_labels(options));
     let annotations = annotations.into_iter().filter_map(|(key, value)| Some((key, value?)));
+    let annotations = annotations.chain(options.first_annotations.clone());
     node.metadata.annotations =
         Some(annotations.collect()).filter(|all: &BTreeMap<_, _>| !all.is_empty());
     node

@@ -14,10 +14,8 @@ use kontiki_kubelet_core::spec::{PodExt, is_sidecar, is_terminal};
 use super::{KillReason, PlanInput, PodAction, PodPlan, should_restart};
 use crate::pod::observed::{ContainerStatus, PodRuntimeStatus};
 
-/// The grace period of sidecars after the containers have used all of it.
+/// The grace period after a forced deletion, and of sidecars when the containers have used all of it.
 const MINIMUM_GRACE_PERIOD: Duration = Duration::from_secs(2);
-/// The least grace period of a pod whose object was deleted.
-const REMOVED_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Why a pod terminates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,16 +84,19 @@ fn all_containers_ended(pod: &Pod, runtime: &PodRuntimeStatus) -> bool {
 }
 
 pub(super) fn plan(input: PlanInput<'_>, reason: TerminationReason, plan: &mut PodPlan) {
-    let PlanInput { pod, runtime, state, now } = input;
+    let PlanInput { pod, runtime, state, .. } = input;
     plan.termination = Some(reason);
     if state.torn_down {
         plan.stopped = true;
         plan.gone = true;
         return;
     }
-    // An eviction also shortens the grace period of a pod that is being deleted.
-    let grace =
-        state.evicted.as_ref().map_or_else(|| grace_period(pod, reason), |one| one.grace_period);
+    let own = grace_period(pod, reason);
+    let grace = match &state.evicted {
+        Some(eviction) if reason.removes_pod() => eviction.grace_period.min(own),
+        Some(eviction) => eviction.grace_period,
+        None => own,
+    };
     let (sidecars, mains): (Vec<&ContainerStatus>, Vec<&ContainerStatus>) =
         runtime.alive().partition(|container| is_sidecar_of(pod, container));
     if !mains.is_empty() {
@@ -103,9 +104,13 @@ pub(super) fn plan(input: PlanInput<'_>, reason: TerminationReason, plan: &mut P
         return;
     }
     if let Some(last) = last_sidecar(pod, &sidecars) {
-        let spent = state.stopping_since.map_or(Duration::ZERO, |since| elapsed(since, now));
-        plan.actions
-            .push(kill(last, grace.saturating_sub(spent).max(MINIMUM_GRACE_PERIOD.min(grace))));
+        let left = grace_left(input, reason);
+        // In the last second, the order no longer holds.
+        let due = if left.as_secs() == 0 { sidecars } else { vec![last] };
+        // The runtime counts whole seconds, and must not kill before the deadline.
+        let seconds = left.as_secs() + u64::from(left.subsec_nanos() > 0);
+        let left = Duration::from_secs(seconds).max(MINIMUM_GRACE_PERIOD.min(grace));
+        plan.actions.extend(due.into_iter().map(|sidecar| kill(sidecar, left)));
         return;
     }
     // A container that is being started can only be stopped afterwards.
@@ -135,10 +140,20 @@ pub(super) fn plan(input: PlanInput<'_>, reason: TerminationReason, plan: &mut P
 }
 
 fn grace_period(pod: &Pod, reason: TerminationReason) -> Duration {
-    match reason {
-        TerminationReason::Removed => pod.grace_period().max(REMOVED_GRACE_PERIOD),
-        _ => pod.grace_period(),
-    }
+    let period = pod.grace_period();
+    if period.is_zero() && reason.removes_pod() { MINIMUM_GRACE_PERIOD } else { period }
+}
+
+/// Returns the time until the earliest deadline. An eviction's period counts from the eviction,
+/// which may come long after the deletion.
+fn grace_left(input: PlanInput<'_>, reason: TerminationReason) -> Duration {
+    let PlanInput { pod, state, now, .. } = input;
+    let spent = |since: Option<Timestamp>| since.map_or(Duration::ZERO, |at| elapsed(at, now));
+    let charged = spent(state.stopping_since).saturating_sub(state.uncharged);
+    let own = grace_period(pod, reason).saturating_sub(charged);
+    let Some(eviction) = &state.evicted else { return own };
+    let by_eviction = eviction.grace_period.saturating_sub(spent(state.evicted_at));
+    if reason.removes_pod() { own.min(by_eviction) } else { by_eviction }
 }
 
 fn kill(container: &ContainerStatus, grace: Duration) -> PodAction {

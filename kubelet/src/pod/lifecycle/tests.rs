@@ -111,7 +111,11 @@ impl World {
             "claims" => self.state.holds_claims = true,
             "evicted" => {
                 let message = "too much".to_owned();
-                self.state.evicted = Some(Eviction::immediate(message));
+                let mut eviction = Eviction::immediate(message);
+                if let Some(seconds) = number(words, "grace") {
+                    eviction.grace_period = Duration::from_secs(seconds.unsigned_abs());
+                }
+                self.state.evict(eviction, at(NOW - number(words, "ago").unwrap_or(0)));
             }
             other => panic!("unknown line {other}"),
         }
@@ -157,6 +161,8 @@ impl World {
         });
         self.state.removed = words.contains(&"removed");
         self.state.stopping_since = number(words, "stopping").map(|ago| at(NOW - ago));
+        let uncharged = number(words, "uncharged-ms").unwrap_or(0);
+        self.state.uncharged = Duration::from_millis(uncharged.unsigned_abs());
     }
 
     /// `container NAME/ATTEMPT SANDBOX running|exited|created [code=N] [ago=SECONDS]`

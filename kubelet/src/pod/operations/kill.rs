@@ -44,23 +44,27 @@ pub(super) async fn before_signal(
     let started = Instant::now();
     let hook = async {
         hook.await;
+        if let Some(withdrawal) = &pod_context.withdrawal {
+            withdrawal.note_ready_for_signal();
+        }
         started.elapsed()
     };
     let withdrawn = async {
-        if let Some(wait) = pod_context.withdrawal.clone() {
-            // The grace period may have become shorter since the wait began.
-            let _ = timeout(withdrawal::limit(grace), wait).await;
-        }
+        let Some(withdrawal) = pod_context.withdrawal.clone() else { return Duration::ZERO };
+        // The grace period may have become shorter since the wait began.
+        let _ = timeout(withdrawal::limit(grace), withdrawal.wait).await;
+        started.elapsed().min(withdrawal.charged_max)
     };
-    let (hook_took, ()) = tokio::join!(hook, withdrawn);
-    grace_left(grace, hook_took, started.elapsed())
+    let (hook_took, charged) = tokio::join!(hook, withdrawn);
+    time_to_sigkill(grace, hook_took, charged)
 }
 
-/// Returns the time from the stop signal to SIGKILL. The runtime counts whole seconds, so the time
-/// spent waiting after the hook is rounded down, and never makes SIGKILL come early.
-fn grace_left(grace: Duration, hook_took: Duration, elapsed: Duration) -> Duration {
+/// Returns the time from the stop signal to SIGKILL. The runtime counts whole seconds, so the times
+/// that are spent are rounded down, and never make SIGKILL come early.
+fn time_to_sigkill(grace: Duration, hook_took: Duration, charged: Duration) -> Duration {
+    let hook_took = Duration::from_secs(hook_took.as_secs());
     let after_hook = grace.saturating_sub(hook_took).max(MINIMUM_GRACE.min(grace));
-    let waited = elapsed.saturating_sub(hook_took).min(withdrawal::limit(grace));
+    let waited = charged.saturating_sub(hook_took).min(withdrawal::limit(grace));
     after_hook.saturating_sub(Duration::from_secs(waited.as_secs()))
 }
 
@@ -92,18 +96,24 @@ mod tests {
 
     #[test]
     fn hook_and_withdrawal_count_towards_the_grace_period() {
-        for (grace, hook_took, elapsed, expected) in [
+        for (grace, hook_took, charged, expected) in [
             (30.0, 0.0, 0.1, 30),
+            (30.0, 0.001, 0.0, 30),
+            (30.0, 5.5, 2.0, 25),
             (30.0, 0.0, 2.0, 28),
-            (30.0, 5.0, 5.0, 25),
+            (30.0, 5.0, 2.0, 25),
             (30.0, 30.0, 30.0, 2),
             (2.0, 0.0, 1.0, 1),
             (1.0, 0.0, 0.5, 1),
             (1.0, 0.0, 3.0, 1),
             (0.0, 0.0, 0.0, 0),
         ] {
-            let times = [grace, hook_took, elapsed].map(Duration::from_secs_f64);
-            assert_eq!(grace_left(times[0], times[1], times[2]).as_secs(), expected, "{times:?}");
+            let times = [grace, hook_took, charged].map(Duration::from_secs_f64);
+            assert_eq!(
+                time_to_sigkill(times[0], times[1], times[2]).as_secs(),
+                expected,
+                "{times:?}"
+            );
         }
     }
 }

@@ -3,11 +3,11 @@
 use kontiki_plugins::csi::{CapacityRange, NodeCapability, NodeExpandVolumeRequest};
 
 use super::{context::read_secret, error::Error, plugin::PodVolume};
-use crate::storage::ExpandError;
+use crate::storage::{ExpandError, ExpandFailure};
 
 /// An error after which the expansion is tried again.
 pub(super) fn retried(error: Error) -> ExpandError {
-    ExpandError { cause: error.into(), is_infeasible: false }
+    ExpandError { cause: error.into(), kind: ExpandFailure::Undecided }
 }
 
 /// Calls `NodeExpandVolume`. Drivers without it have nothing to do on the node.
@@ -39,9 +39,8 @@ pub(super) async fn expand(pod_volume: &PodVolume<'_>, size: i64) -> Result<(), 
     };
     match client.node_expand_volume(request).await {
         Ok(_) => Ok(()),
-        Err(error) => Err(ExpandError {
-            is_infeasible: error.is_infeasible(),
-            cause: Error::Expand(error).into(),
-        }),
+        Err(error) => {
+            Err(ExpandError { kind: error.expand_failure(), cause: Error::Expand(error).into() })
+        }
     }
 }

@@ -13,7 +13,7 @@ use kontiki_plugins::csi::{
 use tokio::{sync::OnceCell, time::Instant};
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-use crate::metrics;
+use crate::{metrics, storage::ExpandFailure};
 
 /// How long a driver may take for a call, as in Kubernetes.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -37,9 +37,14 @@ impl Error {
         )
     }
 
-    /// Whether the same request will never succeed.
-    pub fn is_infeasible(&self) -> bool {
-        matches!(self.0.code(), Code::InvalidArgument | Code::OutOfRange | Code::NotFound)
+    /// What this error means as the answer to `NodeExpandVolume`.
+    pub(crate) fn expand_failure(&self) -> ExpandFailure {
+        match self.0.code() {
+            Code::InvalidArgument | Code::OutOfRange | Code::NotFound => ExpandFailure::Infeasible,
+            Code::FailedPrecondition => ExpandFailure::InUse,
+            _ if self.is_final() => ExpandFailure::Failed,
+            _ => ExpandFailure::Undecided,
+        }
     }
 }
 
@@ -150,7 +155,7 @@ mod tests {
             refused.to_string(),
             "rpc error: code = InvalidArgument desc = NodeGetInfo fails on demand"
         );
-        assert!(refused.is_infeasible());
+        assert_eq!(refused.expand_failure(), ExpandFailure::Infeasible);
         assert_eq!(ask().await.unwrap().node_id, "node");
         let capabilities = client.capabilities().await.unwrap();
         assert!(capabilities.contains(&NodeCapability::StageUnstageVolume), "{capabilities:?}");

@@ -67,7 +67,7 @@ pub(crate) fn plan(
         return Ok(match policy {
             _ if observed.is_used => &[],
             // The leader must roll the move back first, or files would be left on the other node.
-            _ if annotation(volume, MOVE).is_some() => &[],
+            _ if volume.annotation(MOVE).is_some() => &[],
             _ if check_path(volume, directory).is_err() => &[Step::Forget],
             Some("Delete") => &[Step::Remove],
             _ => &[Step::Release],
@@ -116,18 +116,14 @@ pub(super) fn is_usable(volume: &PersistentVolume) -> bool {
 
 /// Returns whether the volume was already created, in which case it must never get an empty image.
 pub(crate) fn is_ready(volume: &PersistentVolume) -> bool {
-    annotation(volume, READY_ANNOTATION) == Some(READY)
+    volume.annotation(READY_ANNOTATION) == Some(READY)
 }
 
 /// Whether the built-in local provisioner created this volume for the given node.
 pub(crate) fn is_made_here(volume: &PersistentVolume, node: &str) -> bool {
     let label = volume.metadata.labels.as_ref().and_then(|labels| labels.get(NODE_LABEL));
-    annotation(volume, PROVISIONED_BY) == Some(PROVISIONER)
+    volume.annotation(PROVISIONED_BY) == Some(PROVISIONER)
         && label.is_some_and(|label| label == node)
-}
-
-fn annotation<'a>(volume: &'a PersistentVolume, key: &str) -> Option<&'a str> {
-    volume.metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 pub(crate) fn image_size(volume: &PersistentVolume) -> Result<u64, Error> {

@@ -7,7 +7,10 @@ use k8s_openapi::api::core::v1::{Container, PersistentVolume, PersistentVolumeCl
 use kontiki_api::{Object, selector::NodeTerm};
 use kontiki_base::errors::error_chain;
 use kontiki_client::{Client, Error};
-use kontiki_kubelet_core::spec::{PodExt, as_container};
+use kontiki_kubelet_core::{
+    environment::env_files,
+    spec::{PodExt, as_container},
+};
 
 use super::{Source, StorageVolume};
 
@@ -50,6 +53,15 @@ impl VolumeUses {
     pub(crate) fn contains(&self, name: &str) -> bool {
         self.mounts.contains(name) || self.devices.contains(name)
     }
+}
+
+/// Returns the volumes that a container mounts or reads variables from. As in Kubernetes, the others
+/// are not set up, so the pod starts also if their sources are missing.
+pub(crate) fn used_volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
+    let mut uses = VolumeUses::new(pod);
+    let containers = pod.init_containers().iter().chain(&pod.pod_spec().containers);
+    uses.mounts.extend(containers.flat_map(env_files).map(|(volume, _)| volume));
+    pod.pod_spec().volumes.iter().flatten().filter(move |volume| uses.contains(&volume.name))
 }
 
 /// Finds the storage of a pod's volume in the API.

@@ -16,7 +16,7 @@ use kontiki_json::{Value, json};
 use kontiki_kubelet_core::resources::quantity;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{ExpandError, Ready, StoragePlugin, StorageVolume, in_use::Use};
+use super::{ExpandError, ExpandFailure, Ready, StoragePlugin, StorageVolume, in_use::Use};
 use crate::{Error, VolumeManager};
 
 /// How often the kubelet looks for volumes that have grown.
@@ -55,6 +55,16 @@ fn pending(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<Q
     allocated.or_else(|| capacity(volume)).cloned()
 }
 
+/// Whether the user has asked for another size since the growth to `bytes` failed. The resizer
+/// takes that up only when the old size is marked as infeasible.
+fn is_size_withdrawn(claim: &PersistentVolumeClaim, bytes: i64) -> bool {
+    let resources = claim.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+    let requested = storage(resources.and_then(|resources| resources.requests.as_ref()));
+    let mut conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let has_failed = conditions.any(|condition| condition.type_ == "NodeResizeError");
+    has_failed && requested != Some(bytes)
+}
+
 /// The status patch of a claim whose volume has grown.
 fn finished(claim: &PersistentVolumeClaim, size: &Quantity) -> Value {
     json!({
@@ -73,7 +83,7 @@ fn failed(claim: &PersistentVolumeClaim, error: &ExpandError, now: Timestamp) ->
         "message": format!("failed to expand pvc with {}", error_chain(&error.cause)),
     });
     let mut patch = json!({"conditions": conditions(claim, Some(condition))});
-    if error.is_infeasible {
+    if error.kind == ExpandFailure::Infeasible {
         patch["allocatedResourceStatuses"] = json!({"storage": "NodeResizeInfeasible"});
     }
     patch
@@ -194,10 +204,18 @@ pub(super) async fn expand_if_pending(
     let bytes = quantity::value(&size.0).unwrap_or_default();
     match plugin.expand(manager, volume, ready, bytes).await {
         Ok(()) => finish_with(manager, &claim, name, &size).await,
-        Err(error) => {
+        Err(mut error) => {
+            if error.kind == ExpandFailure::Failed && is_size_withdrawn(&claim, bytes) {
+                error.kind = ExpandFailure::Infeasible;
+            }
             record_failure(manager, &claim, name, &error.cause);
-            patch_status(manager, &claim, failed(&claim, &error, Timestamp::now())).await?;
-            if error.is_infeasible { Ok(()) } else { Err(error.cause) }
+            if error.kind != ExpandFailure::Undecided {
+                patch_status(manager, &claim, failed(&claim, &error, Timestamp::now())).await?;
+            }
+            match error.kind {
+                ExpandFailure::InUse | ExpandFailure::Infeasible => Ok(()),
+                ExpandFailure::Undecided | ExpandFailure::Failed => Err(error.cause),
+            }
         }
     }
 }
@@ -283,6 +301,21 @@ mod tests {
     }
 
     #[test]
+    fn size_is_withdrawn_by_another_request_after_a_failure() {
+        for (requested, condition, expected) in [
+            ("2Ki", "NodeResizeError", true),
+            ("3Ki", "NodeResizeError", false),
+            ("2Ki", "FileSystemResizePending", false),
+        ] {
+            let claim = PersistentVolumeClaim::from_value(json!({
+                "spec": {"resources": {"requests": {"storage": requested}}},
+                "status": {"conditions": [{"type": condition, "status": "True"}]},
+            }));
+            assert_eq!(is_size_withdrawn(&claim.unwrap(), 3072), expected, "{requested}");
+        }
+    }
+
+    #[test]
     fn expansion_replaces_only_conditions_about_the_size() {
         let condition = |kind: &str| json!({"type": kind, "status": "True"});
         let claim = claim(json!({
@@ -291,8 +324,10 @@ mod tests {
         let done = finished(&claim, &Quantity("2Gi".to_owned()));
         assert_eq!(done["conditions"], json!([condition("Other")]));
         assert_eq!(done["capacity"], json!({"storage": "2Gi"}));
-        let error =
-            ExpandError { cause: Error::Invalid("too large".to_owned()), is_infeasible: true };
+        let error = ExpandError {
+            cause: Error::Invalid("too large".to_owned()),
+            kind: ExpandFailure::Infeasible,
+        };
         let patch = failed(&claim, &error, Timestamp::UNIX_EPOCH);
         assert_eq!(patch["conditions"].as_array().unwrap().len(), 3);
         assert_eq!(patch["conditions"][2]["message"], "failed to expand pvc with too large");

@@ -27,6 +27,8 @@ use crate::{
 
 /// How long a pod waits for the attach-detach controller before it reports that, as in Kubernetes.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(123);
+/// How often a volume that waits for that looks whether its driver still attaches volumes.
+const POLICY_INTERVAL: Duration = Duration::from_secs(5);
 /// No volume asks for a refresh this far ahead, unless the clock has been set back since.
 const REFRESH_WAIT_MAX: Duration = Duration::from_mins(2);
 
@@ -99,10 +101,11 @@ async fn set_up(
     let before = known.filter(|known| known.record.boot_id == boot_id).map(|known| known.record);
     let (ready, is_mounted) = before.map_or((None, false), |it| (it.ready, it.is_mounted));
     let record = Record { volume: found.clone(), is_attachable, ready, is_mounted, boot_id };
-    let added = manager.storage.add(record).map_err(failed)?;
-    write(manager, &added.record).await.map_err(failed)?;
-    if is_attachable {
-        wait_until_attached(manager, &added).await?;
+    let mut added = add(manager, record).await.map_err(failed)?;
+    if is_attachable && !wait_until_attached(manager, plugin, &added).await? {
+        let record = Record { is_attachable: false, ..added.record };
+        added = add(manager, record).await.map_err(failed)?;
+        manager.node.status.request_update();
     }
     let ready = call(manager, pod, plugin, added).await?;
     Ok(mounted(&found, ready))
@@ -137,6 +140,12 @@ fn still_ready(manager: &VolumeManager, known: &Use) -> Option<Ready> {
     (is_there && !is_due).then_some(ready)
 }
 
+async fn add(manager: &VolumeManager, record: Record) -> Result<Use, Error> {
+    let added = manager.storage.add(record)?;
+    write(manager, &added.record).await?;
+    Ok(added)
+}
+
 async fn write(manager: &VolumeManager, record: &Record) -> Result<(), Error> {
     let paths = manager.options.paths.clone();
     let record = record.clone();
@@ -145,19 +154,34 @@ async fn write(manager: &VolumeManager, record: &Record) -> Result<(), Error> {
 }
 
 /// Waits until the attach-detach controller has attached a volume, and knows that it is in use.
-async fn wait_until_attached(manager: &VolumeManager, wanted: &Use) -> Result<(), MountError> {
+/// Returns `false` if its driver turns out to need no attachment.
+async fn wait_until_attached(
+    manager: &VolumeManager,
+    plugin: &dyn StoragePlugin,
+    wanted: &Use,
+) -> Result<bool, MountError> {
+    let Record { volume, ready, .. } = &wanted.record;
     let key = ObjectKey::new("", &manager.node.name);
     let deadline = Instant::now() + ATTACH_TIMEOUT;
+    let mut next_look = Instant::now() + POLICY_INTERVAL;
     manager.node.status.request_update();
     loop {
         let mut changed = std::pin::pin!(manager.storage.node_changed.notified());
         changed.as_mut().enable();
         if manager.nodes.get(&key).is_some_and(|node| is_attached(&node, &wanted.unique_name)) {
-            return Ok(());
+            return Ok(true);
         }
-        if timeout_at(deadline, changed).await.is_err() {
-            return Err(MountError::unattached(&wanted.record.volume.name));
+        if timeout_at(next_look.min(deadline), changed).await.is_ok() {
+            continue;
         }
+        // A CSIDriver may be created after the pod. What is mounted must stay in use, and so attached.
+        if ready.is_none() && matches!(plugin.is_attachable(manager, volume).await, Ok(false)) {
+            return Ok(false);
+        }
+        if Instant::now() >= deadline {
+            return Err(MountError::unattached(&volume.name));
+        }
+        next_look = Instant::now() + POLICY_INTERVAL;
     }
 }
 

@@ -5,9 +5,6 @@ use crate::catalog;
 /// The annotations that say where a class is served.
 pub(crate) const BINDINGS: [&str; 2] = ["addresses", "node-groups"];
 
-/// Marks a built-in class that has left the default to a newer one. It says nothing about Ingresses.
-pub const DEFAULT_YIELDED: &str = "kontiki.dev/default-yielded";
-
 /// Whether a class may give an annotation a default. Those that name objects, hosts or paths have no
 /// meaning outside of one Ingress.
 pub fn is_default(name: &str) -> bool {

@@ -40,7 +40,7 @@ mod values;
 pub use backends::Sources;
 pub use catalog::working_names;
 pub use class::{Binding, binding};
-pub use defaults::{DEFAULT_YIELDED, is_default};
+pub use defaults::is_default;
 pub use names::hosts;
 pub use overlaps::ambiguous_paths;
 pub use places::{Place, hidden_paths, places};

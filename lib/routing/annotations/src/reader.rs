@@ -10,6 +10,7 @@ use k8s_openapi::{
     api::networking::v1::{Ingress, IngressClass},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
+use kontiki_api::default_class;
 use kontiki_routing::{ObjectKey, action::Template};
 
 use crate::{
@@ -137,7 +138,7 @@ impl<'a> Reader<'a> {
 
     fn refuse_default(&mut self, name: &str, found: Found<'_>) {
         let is_binding = defaults::BINDINGS.contains(&name) && found.key.starts_with(OWN);
-        if is_binding || found.key == defaults::DEFAULT_YIELDED {
+        if is_binding || found.key == default_class::YIELDED {
             return;
         }
         // A misspelt binding would leave an internal class public.

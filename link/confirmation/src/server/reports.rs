@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::wire::{Removal, Report};
+use crate::wire::{LOWEST_MAX, Removal, Report};
 
 #[derive(Default)]
 pub(super) struct Reports {
@@ -16,6 +16,8 @@ pub(super) struct Reports {
     /// The live nodes without a report; `None` if they have changed.
     unreported: Option<Arc<[String]>>,
     sum: Sum,
+    /// The number of all nodes at each revision. The list of live ones is as old as the last request.
+    all_revisions: BTreeMap<u64, isize>,
 }
 
 /// The number of live nodes that are at each revision, and that use each endpoint.
@@ -62,10 +64,14 @@ impl Reports {
         if is_live {
             self.sum.add(&report, 1);
         }
-        match self.by_node.insert(node.to_owned(), (channel, report)) {
-            Some((_, former)) if is_live => self.sum.add(&former, -1),
-            Some(_) => {}
-            None => self.unreported = None,
+        add(&mut self.all_revisions, report.revision, 1);
+        let Some((_, former)) = self.by_node.insert(node.to_owned(), (channel, report)) else {
+            self.unreported = None;
+            return;
+        };
+        add(&mut self.all_revisions, former.revision, -1);
+        if is_live {
+            self.sum.add(&former, -1);
         }
     }
 
@@ -74,8 +80,11 @@ impl Reports {
         if self.by_node.get(node).is_none_or(|(newest, _)| *newest > channel) {
             return false;
         }
-        let counted = self.by_node.remove(node).filter(|_| self.is_live(node));
-        let Some((_, report)) = counted else { return false };
+        let Some((_, report)) = self.by_node.remove(node) else { return false };
+        add(&mut self.all_revisions, report.revision, -1);
+        if !self.is_live(node) {
+            return false;
+        }
         self.sum.add(&report, -1);
         self.unreported = None;
         true
@@ -88,6 +97,11 @@ impl Reports {
     /// Returns the revision that all live nodes with a report have reached.
     pub(super) fn revision(&self) -> u64 {
         self.sum.revisions.first_key_value().map_or(u64::MAX, |(revision, _)| *revision)
+    }
+
+    /// Returns the lowest revisions of nodes, live or not. A node at revision 0 has no rules.
+    pub(super) fn lowest_revisions(&self) -> Vec<u64> {
+        self.all_revisions.range(1..).map(|(revision, _)| *revision).take(LOWEST_MAX).collect()
     }
 
     pub(super) fn get(&self, node: &str) -> Option<&Report> {

@@ -132,6 +132,10 @@ impl PendingRequests {
         });
     }
 
+    pub(super) fn lowest_revisions(&self) -> Vec<u64> {
+        self.reports.lowest_revisions()
+    }
+
     pub(super) fn next_id(&self) -> u64 {
         self.next_id
     }

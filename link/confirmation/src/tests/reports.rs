@@ -5,18 +5,22 @@ use kontiki_feed::Role;
 use tokio::sync::watch;
 
 use super::*;
-use crate::{Reporter, ended::EndedEndpoints, wire::Report};
+use crate::{
+    Reporter,
+    ended::EndedEndpoints,
+    wire::{Report, Reporting},
+};
 
-fn report(revision: u64, is_used: bool) -> Option<Report> {
+pub(super) fn report(revision: u64, is_used: bool) -> Option<Report> {
     Some(Report { revision, in_use: is_used.then(endpoint).into_iter().collect() })
 }
 
-async fn send(channel: &mut Channel, report: Option<Report>) {
-    channel.sender.send(&report).await.unwrap();
+pub(super) async fn send(channel: &mut Channel, report: Option<Report>) {
+    channel.sender.send(&Reporting::Report(report)).await.unwrap();
     sleep(Duration::from_millis(1)).await;
 }
 
-async fn reporting(server: &Arc<Server>, node: &str, first: Option<Report>) -> Channel {
+pub(super) async fn reporting(server: &Arc<Server>, node: &str, first: Option<Report>) -> Channel {
     let (near, mut far) = Channel::pair(node, "server");
     Tasks::new().spawn_infallible(TASK, server.clone().take_reports(near));
     send(&mut far, first).await;
@@ -31,6 +35,11 @@ async fn asking(server: &Arc<Server>) -> Channel {
 
 async fn next<T: serde::de::DeserializeOwned>(channel: &mut Channel) -> Option<T> {
     timeout(Duration::from_millis(100), channel.receiver.receive()).await.ok().map(Result::unwrap)
+}
+
+async fn next_report(channel: &mut Channel) -> Option<Report> {
+    let Reporting::Report(report) = next(channel).await? else { panic!("it is a question") };
+    report
 }
 
 async fn is_confirmed(channel: &mut Channel) -> bool {
@@ -80,10 +89,10 @@ async fn a_node_reports_at_once_in_a_small_cluster_and_with_its_heartbeat_in_a_l
         let (beat, beats) = watch::channel(());
         let (mut near, far) = Channel::pair("a", "server");
         Tasks::new().spawn_infallible(TASK, Reporter::new(&agent, Role::Applies).serve(far, beats));
-        assert_eq!(next(&mut near).await, report(0, true));
-        assert_eq!(next(&mut near).await, report(7, false).filter(|_| is_prompt));
+        assert_eq!(next_report(&mut near).await, report(0, true));
+        assert_eq!(next_report(&mut near).await, report(7, false).filter(|_| is_prompt));
         beat.send_replace(());
-        assert_eq!(next(&mut near).await, report(7, false).filter(|_| !is_prompt));
+        assert_eq!(next_report(&mut near).await, report(7, false).filter(|_| !is_prompt));
     }
 }
 

@@ -14,8 +14,6 @@ const BESIDE_MAJORITY_MAX: Duration = Duration::from_secs(3);
 const BESIDE_ANY_MAX: Duration = Duration::from_secs(8);
 /// One beat without an answer may be jitter, so it never makes a server silent.
 const MISSED_BEATS_MIN: u32 = 2;
-/// In a large cluster, ending pods have to learn of a late server before it misses a second beat.
-const LATE_AFTER: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 struct Silence {
@@ -33,9 +31,7 @@ impl Silence {
             || exceeds(self.beside_any, BESIDE_ANY_MAX)
         {
             Standing::Silent
-        } else if self.missed_beats >= MISSED_BEATS_MIN
-            || interval * self.missed_beats >= LATE_AFTER
-        {
+        } else if self.missed_beats >= MISSED_BEATS_MIN {
             Standing::Late
         } else {
             Standing::Answering
@@ -115,7 +111,6 @@ mod tests {
             (500, &[("Ab", 16)], Silent),
             (500, &[("ABc", 600)], Late),
             (500, &[("Ac", 15), ("ABc", 1), ("Ac", 15)], Late),
-            (2000, &[("bc", 1)], Late),
             (4000, &[("", 9), ("bc", 1)], Late),
             (4000, &[("bc", 2)], Silent),
         ] {

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use kontiki_api::meta;
+use kontiki_api::{dns_service, meta};
 use kontiki_command::object::{is_true, items, text};
 use kontiki_json::Value;
 
@@ -107,6 +107,7 @@ fn is_derived(object: &Value, all: &[Value]) -> bool {
         | ("ReplicaSet", Some("Deployment"))
         | ("Job", Some("CronJob"))
         | (CLAIM | "ResourceClaim", Some("Pod")) => true,
+        ("Service", _) => dns_service::is_built_in_value(object),
         ("ConfigMap", _) if meta::name(object) == "cluster-info" => {
             object["metadata"]["labels"]["app.kubernetes.io/managed-by"] == "kontiki"
         }

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kontiki_api::{
-    Object, ingress,
+    Object,
+    default_class::INGRESS_MARK,
+    ingress,
     k8s_openapi::api::{
         core::v1::Service,
         networking::v1::{Ingress, IngressClass},
@@ -15,7 +17,6 @@ use kontiki_json::Value;
 
 use super::{controller::Controller, settings};
 
-const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
 const PASSTHROUGH: &str = "nginx.ingress.kubernetes.io/ssl-passthrough";
 
 pub(super) fn render(
@@ -65,7 +66,7 @@ pub(super) fn render(
     for name in names {
         let old = classes.iter().find(|class| class.name() == name);
         let is_default =
-            old.and_then(|old| old.metadata.annotations.as_ref()?.get_key_value(IS_DEFAULT));
+            old.and_then(|old| old.metadata.annotations.as_ref()?.get_key_value(INGRESS_MARK));
         text += &manifest(name, defaults.iter().chain(is_default));
     }
     text

@@ -1,6 +1,6 @@
 //! Why a Service has no endpoints, or no address of a load balancer.
 
-use kontiki_api::meta;
+use kontiki_api::{dns_service, meta};
 use kontiki_command::{
     object::{is_true, items, ready_endpoints, selector_text, text},
     render::count,
@@ -19,6 +19,9 @@ pub(super) fn explain(facts: &Facts, service: &Value) -> Explanation {
     let (spec, namespace) = (&service["spec"], meta::namespace(service));
     if spec["type"] == "ExternalName" {
         return Explanation::fine(format!("is another name for {}", text(&spec["externalName"])));
+    }
+    if dns_service::is_built_in_value(service) {
+        return Explanation::fine("needs no endpoints, because each node answers at its address");
     }
     let own = format!("kubernetes.io/service-name={}", meta::name(service));
     let slices = facts.list(SLICES, namespace, &own);

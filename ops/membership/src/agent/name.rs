@@ -1,7 +1,7 @@
 //! Marks the Node as held by this machine. The agent exits if another machine holds the Node, since
 //! both would run the same pods.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::{Result, bail};
 use k8s_openapi::api::core::v1::Node;
@@ -16,6 +16,14 @@ use crate::join::{holder, holder::Holder};
 const NAME: TaskKind = TaskKind::vital("node name");
 /// How often the mark is checked. A Node that was deleted and registered again has no mark.
 const CHECK_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Returns the mark as annotations for a new Node. If it were written afterwards, an agent that died
+/// in between could not prove that the Node is its own.
+pub fn mark(data_dir: &Path) -> BTreeMap<String, String> {
+    // `hold` warns of a secret that cannot be saved.
+    let secret = holder::secret(data_dir).into_iter();
+    secret.map(|secret| (holder::ANNOTATION.to_owned(), holder::hash(&secret))).collect()
+}
 
 /// Spawns a task that keeps the node name claimed. `own` is the cache of this agent's Node.
 pub fn hold(name: &str, data_dir: &Path, client: &Client, own: Store<Node>, tasks: &Tasks) {

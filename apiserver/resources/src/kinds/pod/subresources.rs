@@ -72,6 +72,30 @@ fn validate_ephemeral_containers(errors: &mut Errors, spec: &Field<'_>, old: &Fi
     }
 }
 
+/// Returns whether a resize keeps the containers and their order.
+fn validate_order(errors: &mut Errors, spec: &Field<'_>, old_spec: &Field<'_>) -> bool {
+    let mut is_kept = true;
+    for list in ["containers", "initContainers"] {
+        let containers = spec.child(list);
+        let before = container_names(&old_spec.value[list]);
+        if containers.items().count() != before.len() {
+            let detail = format!("{list} may not be added or removed on resize");
+            errors.forbidden(&containers.path, &detail);
+            is_kept = false;
+            continue;
+        }
+        for (container, old_name) in containers.items().zip(before) {
+            let name = container.child("name");
+            if name.value != old_name {
+                let detail = format!("{list} may not be renamed or reordered on resize");
+                errors.forbidden(&name.path, &detail);
+                is_kept = false;
+            }
+        }
+    }
+    is_kept
+}
+
 fn validate_resize(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
     let spec = new.child("spec");
     if kontiki_api::meta::annotation(old.value, "kubernetes.io/config.mirror").is_some() {
@@ -82,14 +106,8 @@ fn validate_resize(errors: &mut Errors, new: &Field<'_>, old: &Field<'_>) {
     if running.is_some_and(|status| !status.has("resources")) {
         errors.forbidden(&spec.path, "Pod running on node without support for resize");
     }
-    for list in ["initContainers", "containers"] {
-        let [now, before] = [new, old].map(|pod| container_names(&pod.value["spec"][list]));
-        if now != before {
-            let how =
-                if now.len() == before.len() { "renamed or reordered" } else { "added or removed" };
-            let detail = format!("{list} may not be {how} on resize");
-            return errors.forbidden(&spec.child(list).path, &detail);
-        }
+    if !validate_order(errors, &spec, &old.child("spec")) {
+        return;
     }
     let class = qos::qos_class(new.child("spec").value);
     let before = old.child("status").child("qosClass");

@@ -40,7 +40,8 @@ pub(super) fn free_address(cidr: IpNet, allocator: &dyn Allocator) -> Option<IpA
     let reserved = (size / 16).clamp(16, 256).min(last / 2);
     let free = |offset: u64| {
         let address = at_offset(cidr, offset)?;
-        (!allocator.is_reserved(&cluster_ip_key(address))).then_some(address)
+        let is_taken = allocator.is_reserved(&cluster_ip_key(address));
+        (!is_taken && !allocator.is_set_aside(address)).then_some(address)
     };
     pick_free(reserved + 1, last, allocator, free).or_else(|| (1..=reserved).find_map(free))
 }

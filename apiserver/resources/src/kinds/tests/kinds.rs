@@ -230,6 +230,12 @@ fn ephemeral_containers_and_resize_change_only_their_fields() {
     none["spec"]["containers"][0]["resources"] = json!({});
     let errors = strategy.validate_subresource_update("resize", &none, &old);
     assert!(errors.aggregate().contains("resource requests cannot be removed"));
+    let mut renamed = new.clone();
+    renamed["spec"]["containers"][0]["name"] = json!("b");
+    assert_eq!(
+        strategy.validate_subresource_update("resize", &renamed, &old).aggregate(),
+        "spec.containers[0].name: Forbidden: containers may not be renamed or reordered on resize"
+    );
 
     old["spec"]["resources"] = json!({"requests": {"cpu": "2"}});
     for (resources, expected) in [

@@ -32,6 +32,68 @@ fn sidecar_stops_last_within_the_grace_period() {
 }
 
 #[test]
+fn sidecar_is_not_killed_before_the_deadline() {
+    check(
+        "
+        pod restart=Always deleted=30 stopping=12 uncharged-ms=500
+        init proxy sidecar
+        main web
+        sandbox s0 ready
+        container proxy/0 s0 running
+        ",
+        expect![[r#"
+            kill proxy/0 within 19 s: PodEnds
+            Deleted: stopping
+        "#]],
+    );
+}
+
+#[test]
+fn sidecars_stop_together_when_the_grace_period_is_over() {
+    check(
+        "
+        pod restart=Always deleted=30 stopping=30
+        init proxy sidecar
+        init cache sidecar
+        main web
+        sandbox s0 ready
+        container proxy/0 s0 running
+        container cache/0 s0 running
+        ",
+        expect![[r#"
+            kill proxy/0 within 2 s: PodEnds
+            kill cache/0 within 2 s: PodEnds
+            Deleted: stopping
+        "#]],
+    );
+}
+
+#[test]
+fn sidecar_of_a_deleted_and_evicted_pod_has_until_the_earlier_deadline() {
+    let pod = "
+        pod restart=Always deleted=30 stopping=12
+        init proxy sidecar
+        main web
+        sandbox s0 ready
+        container proxy/0 s0 running
+        ";
+    check(
+        &format!("{pod}evicted shutdown grace=20 ago=5"),
+        expect![[r#"
+            kill proxy/0 within 15 s: PodEnds
+            Deleted: stopping
+        "#]],
+    );
+    check(
+        &format!("{pod}evicted shutdown grace=20 ago=1"),
+        expect![[r#"
+            kill proxy/0 within 18 s: PodEnds
+            Deleted: stopping
+        "#]],
+    );
+}
+
+#[test]
 fn claims_are_released_after_the_containers_and_before_everything_else() {
     let deleted = "pod restart=Always deleted=30\nmain web\nsandbox s0 ready\nclaims\n";
     check(
@@ -99,7 +161,7 @@ fn termination_waits_for_starting_container() {
 }
 
 #[test]
-fn forced_deletion_has_one_second_grace_period() {
+fn forced_deletion_has_two_seconds_of_grace() {
     check(
         "
         pod restart=Always removed deleted=0
@@ -108,7 +170,7 @@ fn forced_deletion_has_one_second_grace_period() {
         container web/0 s0 running
         ",
         expect![[r#"
-            kill web/0 within 1 s: PodEnds
+            kill web/0 within 2 s: PodEnds
             Removed: stopping
         "#]],
     );
