@@ -12,7 +12,7 @@
 //! listen, https        ports; the HTTPS server
 //! query                query strings
 //! http1, https_proxy   one request on a connection of its own; connections that leave the cluster
-//! splice               copying between connections
+//! splice, linger       copying between connections; closing one without a reset
 //! fence                fencing tokens for the writes of a leader
 //! ```
 
@@ -25,6 +25,7 @@ pub mod fs;
 pub mod http1;
 pub mod https;
 pub mod https_proxy;
+pub mod linger;
 pub mod listen;
 pub mod open_files;
 pub mod pki;

@@ -17,12 +17,13 @@ use std::{
 use bytes::Bytes;
 use http::{Method, Request, header};
 use http_body::Body;
+use kontiki_base::linger::Linger;
 use parking_lot::Mutex;
 use percent_encoding::percent_encode_byte;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use self::position::Position;
-use crate::{linger::Linger, spelling::Spelling};
+use crate::spelling::Spelling;
 
 /// A request extension with the path and query exactly as the client sent them.
 #[derive(Clone)]
@@ -198,7 +199,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Escaping<S> {
             this.enter_body();
             // After a protocol upgrade, any further bytes from the client are for the pod.
             let is_sending = matches!(this.position, Position::Body(_) | Position::Unknown);
-            this.linger = (is_sending && !this.exchange.0.lock().may_switch).then(Linger::new);
+            this.linger = (is_sending && !this.exchange.0.lock().may_switch).then(Linger::start);
         }
         this.linger
             .as_mut()

@@ -37,7 +37,6 @@ pub mod handover;
 mod handshake;
 mod http1;
 mod http2;
-mod linger;
 mod listener;
 mod listeners;
 mod live_target;

@@ -26,7 +26,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Handler, Options, Peer, RequestBody, Serve, Stream, coalescing::Flushing};
-use crate::tls::{Trust, peer::PeerCertificates};
+use crate::{
+    linger::Lingering,
+    tls::{Trust, peer::PeerCertificates},
+};
 
 /// Size of a request's headers, as in Kubernetes: impersonation sends one header for each group.
 const HEADER_BYTES_MAX: u32 = 1 << 20;
@@ -77,7 +80,9 @@ impl<S: Serve> Handler for Connections<S> {
                     Ok::<_, Infallible>(answer.await.map(sent))
                 }
             });
-            let serve = |stream| self.http2().serve_connection(TokioIo::new(stream), service);
+            let serve = |stream| {
+                self.http2().serve_connection(TokioIo::new(Lingering::new(stream)), service)
+            };
             let served = Flushing::new(stream, serve);
             closing.drive(served, |mut served| served.connection().graceful_shutdown()).await;
         } else {

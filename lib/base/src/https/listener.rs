@@ -21,6 +21,9 @@ use crate::{
 /// Pause after `accept` has failed: most likely the process has too many open files, and other tasks
 /// need time to close some.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// How long a handshake may go on after the listener has stopped. A client finishes before the server
+/// and sends its request at once. After a cut, it could not know whether that has taken effect.
+const HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
 
 /// Limits of a listener. [`Limits::new`] has defaults.
 #[derive(Clone, Debug)]
@@ -33,8 +36,6 @@ pub struct Limits {
     pub handshakes_max: usize,
     /// Timeout of a TLS handshake.
     pub handshake_max: Duration,
-    /// How long a handshake may go on after the listener has stopped.
-    pub handshake_grace: Duration,
     /// Size of the read buffer of a connection. Zero leaves reading to the TLS library and saves the
     /// memory.
     pub read_bytes: usize,
@@ -48,7 +49,6 @@ impl Limits {
             connections_max,
             handshakes_max: 1_024,
             handshake_max: Duration::from_secs(10),
-            handshake_grace: Duration::ZERO,
             read_bytes: 0,
         }
     }
@@ -165,7 +165,7 @@ async fn connect<H: Handler>(
     let _ = splice::keep_alive(&stream);
     let stream = BufReader::with_capacity(limits.read_bytes.max(1), stream);
     let secured = Box::pin(timeout(limits.handshake_max, tls.accept(stream)));
-    let stream = match run_with_grace(&shutdown, limits.handshake_grace, secured).await {
+    let stream = match run_with_grace(&shutdown, HANDSHAKE_GRACE, secured).await {
         Some(Ok(Ok(stream))) => Stream::new(stream, permit),
         // Clients give up on a server that is paused. One that refuses a certificate sends an alert.
         Some(Ok(Err(error))) if error.kind() == io::ErrorKind::UnexpectedEof => {

@@ -23,6 +23,14 @@ use crate::{
 };
 
 const SOON: Duration = Duration::from_secs(10);
+/// The first bytes of a client of HTTP/2, with its empty settings.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
+/// Returns a short frame of HTTP/2 for the first stream.
+fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
+    let length = u8::try_from(payload.len()).unwrap();
+    [&[0, 0, length, kind, flags, 0, 0, 0, 1], payload].concat()
+}
 
 /// A service with a path for each test.
 #[derive(Default)]
@@ -99,9 +107,17 @@ async fn serve(set: impl FnOnce(&mut Options)) -> Port {
 
 impl Port {
     async fn connect(&self, identity: Option<&Identity>, alpn: &[u8]) -> TlsStream<TcpStream> {
+        self.secure(TcpStream::connect(self.address).await.unwrap(), identity, alpn).await
+    }
+
+    async fn secure(
+        &self,
+        stream: TcpStream,
+        identity: Option<&Identity>,
+        alpn: &[u8],
+    ) -> TlsStream<TcpStream> {
         let roots = Roots { pem: self.authority.certificate_pem.clone() };
         let config = tls::client_config(&roots, identity, &[alpn]).unwrap();
-        let stream = TcpStream::connect(self.address).await.unwrap();
         let name = ServerName::try_from("server").unwrap();
         TlsConnector::from(Arc::new(config)).connect(name, stream).await.unwrap()
     }
@@ -300,6 +316,46 @@ async fn large_responses_of_one_connection_are_whole_despite_a_shutdown() {
 }
 
 #[tokio::test]
+async fn frames_that_cross_the_end_of_a_connection_cause_no_reset() {
+    const PING: u8 = 6;
+    let port = serve(|_| {}).await;
+    let mut stream = port.connect(None, b"h2").await;
+    let client = async move {
+        stream.write_all(PREFACE).await.unwrap();
+        let mut head = [0; 9];
+        while stream.read_exact(&mut head).await.is_ok() {
+            let mut payload = vec![0; head[2].into()];
+            stream.read_exact(&mut payload).await.unwrap();
+            if head[3] == PING {
+                head[4] = 1;
+                stream.write_all(&[&head[..], &payload].concat()).await.unwrap();
+            }
+        }
+        // A closed socket would take the first frame, and make the second one fail.
+        for _ in 0..2 {
+            time::sleep(Duration::from_millis(10)).await;
+            stream.write_all(&frame(0, 0, b"late")).await.unwrap();
+        }
+    };
+    tokio::join!(port.tasks.stop(), client);
+}
+
+#[tokio::test]
+async fn handshake_that_is_under_way_at_a_shutdown_gets_its_first_answer() {
+    let port = serve(|_| {}).await;
+    let stream = TcpStream::connect(port.address).await.unwrap();
+    // Connections are accepted in order, so the server has the first one after this.
+    drop(port.connect(None, b"h2").await);
+    let client = async {
+        time::sleep(Duration::from_millis(10)).await;
+        let mut stream = port.secure(stream, None, b"h2").await;
+        stream.write_all(PREFACE).await.unwrap();
+        stream.read_exact(&mut [0; 9]).await.expect("the server sends its settings");
+    };
+    tokio::join!(port.tasks.stop(), client);
+}
+
+#[tokio::test]
 async fn head_over_http2_has_no_body() {
     let port = serve(|_| {}).await;
     let request = Request::head("https://server/").body(Full::default()).unwrap();
@@ -311,19 +367,14 @@ async fn head_over_http2_has_no_body() {
 
 #[tokio::test]
 async fn write_that_arrives_with_its_cancellation_is_not_begun() {
-    let frame = |kind: u8, flags: u8, payload: &[u8]| {
-        let length = u8::try_from(payload.len()).unwrap();
-        [&[0, 0, length, kind, flags, 0, 0, 0, 1], payload].concat()
-    };
-    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     // These are the headers of `POST https://server/hold`, and then the reset with the code CANCEL.
     let post = frame(1, 5, b"\x83\x87\x04\x05/hold\x01\x06server");
     let reset = frame(3, 0, &[0, 0, 0, 8]);
     let delete = b"DELETE /hold HTTP/1.1\r\nhost: server\r\n\r\n";
     for (protocol, bytes, closes, is_begun) in [
-        ("h2", [&preface[..], &post].concat(), false, true),
-        ("h2", [&preface[..], &post, &reset].concat(), false, false),
-        ("h2", [&preface[..], &post].concat(), true, false),
+        ("h2", [PREFACE, &post].concat(), false, true),
+        ("h2", [PREFACE, &post, &reset].concat(), false, false),
+        ("h2", [PREFACE, &post].concat(), true, false),
         ("http/1.1", delete.to_vec(), false, true),
         ("http/1.1", delete.to_vec(), true, false),
     ] {

@@ -16,7 +16,7 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioIo, TokioTimer};
-use kontiki_base::CancellationToken;
+use kontiki_base::{CancellationToken, linger::Lingering};
 use kontiki_routing::Reach;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -64,7 +64,7 @@ pub(super) async fn serve(
     });
     let closing = when_woken(shutdown.run_until_cancelled(idle(&connection)));
     if speaks_http2 && let Some(seat) = &connection.seat {
-        let (reader, writer) = tokio::io::split(stream);
+        let (reader, writer) = tokio::io::split(Lingering::new(stream));
         let stream = tokio::io::join(SmallFrames::new(reader, seat.take_more(0)), writer);
         let served = http2::Builder::new(RequestExecutor)
             .timer(TokioTimer::new())
