@@ -1,6 +1,7 @@
 //! All checks that a merge needs, cheapest first; and automatic fixes.
 
 mod downloads;
+mod failures;
 mod full;
 mod timings;
 
@@ -64,7 +65,9 @@ fn for_merge(environment: &Environment, skipped: &Skipped, timings: &mut Timings
     // A run that ends early must not show the times of the previous run.
     let _ = fs::remove_file(&report);
     let outcome = timings.step("tests", || run_command(&mut tests(environment, skipped, "all()")));
-    timings.read_tests(&fs::read_to_string(report).unwrap_or_default());
+    let report = fs::read_to_string(report).unwrap_or_default();
+    timings.read_tests(&report);
+    say(&failures::describe(&report));
     outcome
 }
 

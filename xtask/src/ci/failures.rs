@@ -1,0 +1,69 @@
+//! Says at the end of a run why tests have failed. A cluster's test prints hundreds of lines, and
+//! nextest does not repeat those of a test that passed at its second try.
+
+/// How many tests are shown, and how much of each.
+const TESTS_MAX: usize = 5;
+const LINES_MAX: usize = 20;
+const LINE_LENGTH_MAX: usize = 240;
+
+/// Returns the failed tests of nextest's JUnit report, each with the end of what its first failed
+/// try wrote to standard error. The cause of a panic or of a returned error is there.
+pub(super) fn describe(report: &str) -> String {
+    let failed = report.split("<testcase").skip(1).filter(|case| case.contains("<failure"));
+    failed.take(TESTS_MAX).map(describe_case).collect()
+}
+
+fn describe_case(case: &str) -> String {
+    let name = between(case, " name=\"", "\"");
+    let errors = unescape(between(case, "<system-err>", "</system-err>"));
+    let is_backtrace = |line: &str| line.eq_ignore_ascii_case("stack backtrace:");
+    let lines = errors.lines().take_while(|line| !is_backtrace(line));
+    let lines: Vec<&str> = lines.filter(|line| !line.trim().is_empty()).collect();
+    let mut text = format!("{name} has failed, and ended with:\n");
+    for line in &lines[lines.len().saturating_sub(LINES_MAX)..] {
+        text.push_str("    ");
+        text.extend(line.chars().take(LINE_LENGTH_MAX));
+        text.push('\n');
+    }
+    text
+}
+
+fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
+    let rest = text.split_once(start).map_or("", |(_, rest)| rest);
+    rest.split_once(end).map_or("", |(inner, _)| inner)
+}
+
+fn unescape(text: &str) -> String {
+    let entities =
+        [("&lt;", "<"), ("&gt;", ">"), ("&quot;", "\""), ("&apos;", "'"), ("&amp;", "&")];
+    entities.iter().fold(text.to_owned(), |text, (entity, sign)| text.replace(entity, sign))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flaky_test_is_shown_with_the_end_of_its_failed_try() {
+        let progress = "progress\n".repeat(100);
+        let report = format!(
+            r#"<testsuite name="lab">
+            <testcase name="good" classname="lab" time="0.1"/>
+            <testcase name="flaky" classname="lab" time="0.2">
+                <failure message="test passed on attempt 2/2" type="flaky failure"/>
+                <flakyFailure message="Error" type="test failure with exit code 101">Error
+                    <system-out>running 1 test</system-out>
+                    <system-err>{progress}Error: &quot;a &lt;b&gt; &amp;lt;&quot;
+
+Stack backtrace:
+   0: main
+                    </system-err>
+                </flakyFailure>
+            </testcase>"#
+        );
+        let text = describe(&report);
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(lines[0], "flaky has failed, and ended with:");
+        assert_eq!(lines[LINES_MAX..], ["    Error: \"a <b> &lt;\""]);
+    }
+}
