@@ -27,6 +27,7 @@ pub mod health;
 pub mod hollow;
 pub mod host_ports;
 pub mod listeners;
+pub mod lost_servers;
 mod metrics;
 pub mod nftables;
 pub mod observed;

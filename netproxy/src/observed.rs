@@ -215,6 +215,11 @@ impl State {
         self.slices.get(service).to_vec()
     }
 
+    /// Whether a Service or its endpoints have changed since the proxy last took the changes.
+    pub(crate) fn is_pending(&self, service: &ObjectKey) -> bool {
+        self.pending.services.contains(service)
+    }
+
     pub(crate) fn slice_revision(&self) -> u64 {
         self.slice_revision
     }

@@ -17,6 +17,7 @@ use crate::{
     },
     firewall::Firewall,
     listeners::Listeners,
+    lost_servers::KnownServers,
     metrics::METRICS,
     nftables::{Netlink, TableCheck},
     observed::{Observed, PendingChanges, zone_of},
@@ -72,6 +73,7 @@ pub(super) struct KernelState<'a> {
     /// Flows that could not be deleted yet.
     stale_flows: BTreeSet<Flow>,
     pub(super) unanswered: conntrack::Schedule,
+    servers: KnownServers,
     table: Table,
     netlink: Netlink,
     needs_full_sync: bool,
@@ -99,6 +101,7 @@ impl KernelState<'_> {
             own: options.node_ips.clone(),
             stale_flows: BTreeSet::new(),
             unanswered: conntrack::Schedule::default(),
+            servers: KnownServers::default(),
             table,
             netlink: Netlink::default(),
             needs_full_sync: true,
@@ -186,6 +189,7 @@ impl KernelState<'_> {
         let node = observed.read().node(&self.options.node_name).cloned();
         self.offers.publish(node.as_deref());
         self.sync_flows(changes.stale_flows).await;
+        self.disconnect_lost_servers(observed).await;
         let took = started.elapsed().as_secs_f64();
         let duration_metric = if self.needs_full_sync {
             &METRICS.full_sync_duration
@@ -207,6 +211,15 @@ impl KernelState<'_> {
             self.stale_flows.extend(found.unwrap_or_default());
         }
         self.delete_stale_flows().await;
+    }
+
+    async fn disconnect_lost_servers(&mut self, observed: &Observed) {
+        let lost = self.servers.take_lost(&observed.read());
+        if let Some(lost) = lost.filter(|_| self.options.serves_services)
+            && let Err(error) = lost.disconnect().await
+        {
+            tracing::warn!("pods keep their connections to a lost server: {}", error_chain(&error));
+        }
     }
 
     async fn commit(

@@ -265,6 +265,23 @@ fn connections_survive_rule_changes() {
 }
 
 #[test]
+fn only_connections_through_the_service_to_a_lost_server_are_reset() {
+    inside(|| {
+        let mut world = World::new();
+        let mut connections = ["10.42.0.3", "10.42.0.4"].map(|server| {
+            world.apply("web", WEB, &[server]);
+            world.connect("pod1", CLUSTER_IP).expect("an endpoint is there")
+        });
+        let mut direct = world.connect("pod1", "10.42.0.3:8080").unwrap();
+        world.lose_server("10.43.0.1", "10.42.0.3");
+        let [to_lost, to_other] = &mut connections;
+        assert_eq!(to_lost.ask().unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+        assert_eq!(to_other.ask().unwrap().pod, "pod3");
+        assert_eq!(direct.ask().unwrap().pod, "pod2");
+    });
+}
+
+#[test]
 fn pod_traffic_to_outside_is_masqueraded() {
     inside(|| {
         let mut world = World::new();

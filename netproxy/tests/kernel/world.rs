@@ -16,6 +16,7 @@ use kontiki_feed::EndpointSlice;
 use kontiki_netproxy::{
     conntrack,
     firewall::Firewall,
+    lost_servers::LostServers,
     nftables::Netlink,
     plan,
     ruleset::{Affinities, Changes, Networks, Table},
@@ -188,6 +189,12 @@ impl World {
                     .expect("it works");
             });
         }
+    }
+
+    pub(crate) fn lose_server(&self, service: &str, server: &str) {
+        let addresses = |text: &str| vec![text.parse().expect("an address")];
+        let lost = LostServers { service: addresses(service), servers: addresses(server) };
+        self.runtime.block_on(lost.disconnect()).expect("the kernel tracks connections");
     }
 
     /// Removes endpoints while the proxy does not run.
