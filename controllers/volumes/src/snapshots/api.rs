@@ -86,6 +86,14 @@ impl Snapshot {
         self.spec["volumeSnapshotClassName"].as_str()
     }
 
+    /// Whether upstream's controller has made it for a VolumeGroupSnapshot. It then has no class, and
+    /// its content has another name.
+    pub(super) fn is_in_group(&self) -> bool {
+        let mut owners = self.metadata.owner_references.iter().flatten();
+        self.status["volumeGroupSnapshotName"].is_string()
+            || owners.any(|owner| owner.kind == "VolumeGroupSnapshot")
+    }
+
     /// Returns the name of the VolumeSnapshotContent. Upstream's controller uses the same name, so
     /// it finds ours instead of creating its own.
     pub(crate) fn content(&self) -> String {

@@ -101,6 +101,10 @@ impl Cache {
 
     /// Returns whether this controller is responsible for a VolumeSnapshot that has no content.
     fn is_ours(&self, snapshot: &Snapshot) -> bool {
+        // Its claim may be gone, or its name may now be that of a local volume's claim.
+        if snapshot.is_in_group() {
+            return false;
+        }
         self.class(snapshot).is_some_and(|class| class.driver == PROVISIONER)
             || self.claim(snapshot).is_some_and(|claim| self.claims.bound_volume(&claim).is_some())
             || self.has_no_other_driver(snapshot)

@@ -154,6 +154,25 @@ async fn waiting_snapshot_keeps_its_claim_and_follows_the_volume() {
 }
 
 #[tokio::test]
+async fn member_of_a_group_snapshot_is_left_to_its_controller() {
+    let owner =
+        json!({"apiVersion": "g/v1", "kind": "VolumeGroupSnapshot", "name": "g", "uid": "g"});
+    for sign in [
+        json!({"metadata": {"ownerReferences": [owner]}}),
+        json!({"status": {"volumeGroupSnapshotName": "g"}}),
+    ] {
+        let fake = requested();
+        fake.set::<Snapshot>("s", &sign);
+        fake.set::<Snapshot>("s", &json!({"metadata": {"finalizers": SNAPSHOT_FINALIZERS}}));
+        assert_eq!(settle(&fake).await, "", "{sign}");
+        fake.delete::<Claim>("data");
+        fake.delete::<Snapshot>("s");
+        settle(&fake).await;
+        assert_eq!(fake.get::<Snapshot>("s")["metadata"]["finalizers"], json!(SNAPSHOT_FINALIZERS));
+    }
+}
+
+#[tokio::test]
 async fn invalid_snapshots_are_refused() {
     type Set = fn(&Fake, &str, &Value);
     let time = "2026-01-01T00:00:00Z";
