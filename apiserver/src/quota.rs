@@ -124,8 +124,7 @@ impl<'a> QuotaCharge<'a> {
         if self.is_own(&before) {
             return Ok(None);
         }
-        let devices =
-            CachedDevices { caches: &self.quotas.caches, sees_rivals: self.old.is_none() };
+        let devices = CachedDevices(&self.quotas.caches);
         let context = UsageContext { now: self.writer.now, devices: Some(&devices) };
         let usage = quota::charge(&before, self.kind(), self.new, self.old, context);
         let Some(mut used) = usage.map_err(|why| self.forbidden(&why))? else { return Ok(None) };

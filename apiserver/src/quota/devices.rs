@@ -8,27 +8,19 @@ use crate::cache::Caches;
 pub(crate) const DEVICES_GROUP: &str = "resource.k8s.io";
 
 /// The classes, pods and claims in a server's caches.
-pub(crate) struct CachedDevices<'a> {
-    pub(crate) caches: &'a Caches,
-    /// Whether a pod's second claim makes its first one count in full. Nobody is charged for that,
-    /// so an update must not see it, or the first claim could leave its pod for free.
-    pub(crate) sees_rivals: bool,
-}
+pub(crate) struct CachedDevices<'a>(pub(crate) &'a Caches);
 
 impl DeviceObjects for CachedDevices<'_> {
     fn class(&self, name: &str) -> Option<Value> {
-        Some(self.caches.get_if_served(DEVICES_GROUP, "deviceclasses", "", name)?.value())
+        Some(self.0.get_if_served(DEVICES_GROUP, "deviceclasses", "", name)?.value())
     }
 
     fn pod(&self, namespace: &str, name: &str) -> Option<Value> {
-        Some(self.caches.get_if_served("", "pods", namespace, name)?.value())
+        Some(self.0.get_if_served("", "pods", namespace, name)?.value())
     }
 
     fn claims(&self, namespace: &str) -> Vec<Value> {
-        if !self.sees_rivals {
-            return Vec::new();
-        }
-        let claims = self.caches.in_namespace(DEVICES_GROUP, "resourceclaims", namespace);
+        let claims = self.0.in_namespace(DEVICES_GROUP, "resourceclaims", namespace);
         claims.iter().map(|claim| claim.value()).collect()
     }
 }

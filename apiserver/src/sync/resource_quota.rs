@@ -249,7 +249,7 @@ async fn recount(
         }
     }
     let counted = objects.iter().map(|(kind, object)| (*kind, object));
-    let devices = CachedDevices { caches: &state.caches, sees_rivals: true };
+    let devices = CachedDevices(&state.caches);
     let context = UsageContext { now: Timestamp::now(), devices: Some(&devices) };
     let used = quota::calculate_usage(quota, counted, context);
     let updated = with_status(quota, &used);

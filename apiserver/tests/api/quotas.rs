@@ -8,6 +8,8 @@ use kontiki_testkit::eventually;
 
 use crate::support::{CONFIG_MAPS, Caller, Cluster, config_map};
 
+const CLAIMS: &str = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims";
+const PODS: &str = "/api/v1/namespaces/default/pods";
 const QUOTAS: &str = "/api/v1/namespaces/default/resourcequotas";
 
 /// Creates a quota and waits until it is counted.
@@ -28,45 +30,56 @@ async fn used(admin: &Caller, name: &str) -> Value {
     admin.get(&format!("{QUOTAS}/{name}")).await.ok()["status"]["used"].clone()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn device_counts_once_as_an_extended_resource_however_it_is_requested() {
-    const CLAIMS: &str = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims";
-    const PODS: &str = "/api/v1/namespaces/default/pods";
-    let cluster = Cluster::start().await;
-    let admin = cluster.admin();
+async fn prepare_gpus(admin: &Caller) {
     let class = json!({"metadata": {"name": "gpu"}, "spec": {"extendedResourceName": "a.io/gpu"}});
     admin.create("/apis/resource.k8s.io/v1/deviceclasses", &class).await.ok();
+    let account = json!({"metadata": {"name": "default"}});
+    admin.create("/api/v1/namespaces/default/serviceaccounts", &account).await.ok();
+}
+
+async fn pod(admin: &Caller, name: &str, limits: &Value) -> Value {
+    let container = json!({"name": "c", "image": "i", "resources": {"limits": limits}});
+    let pod = json!({"metadata": {"name": name}, "spec": {"containers": [container]}});
+    admin.create(PODS, &pod).await.ok()
+}
+
+fn claim(metadata: &Value, count: i64) -> Value {
+    let request = json!({"name": "r", "exactly": {"deviceClassName": "gpu", "count": count}});
+    json!({"metadata": metadata, "spec": {"devices": {"requests": [request]}}})
+}
+
+/// Returns the metadata of a claim as the scheduler makes it for a pod's extended resources.
+fn claim_metadata(name: &str, pod: &Value) -> Value {
+    let owner = json!({
+        "apiVersion": "v1", "kind": "Pod", "controller": true,
+        "name": pod["metadata"]["name"], "uid": pod["metadata"]["uid"],
+    });
+    let annotations = json!({"resource.kubernetes.io/extended-resource-claim": "true"});
+    json!({"name": name, "annotations": annotations, "ownerReferences": [owner]})
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn device_counts_once_as_an_extended_resource_however_it_is_requested() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    prepare_gpus(&admin).await;
     let names = ["requests.a.io/gpu", "requests.deviceclass.resource.kubernetes.io/gpu"];
     quota(&admin, "gpus", json!({(names[0]): "6", (names[1]): "6"})).await;
     let usage =
         |explicit: &str, implicit: &str| json!({(names[0]): explicit, (names[1]): implicit});
-    let claim = |metadata: Value, count: i64| {
-        let request = json!({"name": "r", "exactly": {"deviceClassName": "gpu", "count": count}});
-        json!({"metadata": metadata, "spec": {"devices": {"requests": [request]}}})
-    };
 
-    let account = json!({"metadata": {"name": "default"}});
-    admin.create("/api/v1/namespaces/default/serviceaccounts", &account).await.ok();
     let limits = json!({"a.io/gpu": "1", "deviceclass.resource.kubernetes.io/gpu": "2"});
-    let container = json!({"name": "c", "image": "i", "resources": {"limits": limits}});
-    let spec = json!({"containers": [container]});
-    let pod = admin.create(PODS, &json!({"metadata": {"name": "p"}, "spec": spec})).await.ok();
+    let pod = pod(&admin, "p", &limits).await;
     assert_eq!(used(&admin, "gpus").await, usage("1", "2"));
-    let owner = json!({
-        "apiVersion": "v1", "kind": "Pod", "name": "p", "uid": pod["metadata"]["uid"],
-        "controller": true,
-    });
-    let annotations = json!({"resource.kubernetes.io/extended-resource-claim": "true"});
-    let of_pod =
-        |name: &str| json!({"name": name, "annotations": annotations, "ownerReferences": [owner]});
-    admin.create(CLAIMS, &claim(of_pod("first"), 3)).await.ok();
+    let of_pod = |name: &str| claim_metadata(name, &pod);
+    admin.create(CLAIMS, &claim(&of_pod("first"), 3)).await.ok();
     assert_eq!(used(&admin, "gpus").await, usage("3", "3"));
-    admin.create(CLAIMS, &claim(json!({"name": "plain"}), 1)).await.ok();
+    admin.create(CLAIMS, &claim(&json!({"name": "plain"}), 1)).await.ok();
     assert_eq!(used(&admin, "gpus").await, usage("4", "4"));
-    let refusal = admin.create(CLAIMS, &claim(of_pod("second"), 3)).await.refusal();
+    let refusal = admin.create(CLAIMS, &claim(&of_pod("second"), 3)).await.refusal();
     assert!(refusal.contains("exceeded quota: gpus, requested: requests.a.io/gpu=3,"), "{refusal}");
 
-    let mut empty = claim(of_pod("empty"), 1);
+    let mut empty = claim(&of_pod("empty"), 1);
     empty["spec"] = json!({});
     admin.create(CLAIMS, &empty).await.ok();
     let is_doubled = async || used(&admin, "gpus").await == usage("5", "6");
@@ -84,6 +97,31 @@ async fn device_counts_once_as_an_extended_resource_however_it_is_requested() {
     assert!(names.iter().all(|name| after_removal[*name] != "0"), "{after_removal}");
     let is_recounted = async || used(&admin, "gpus").await == usage("1", "1");
     eventually("only the plain claim counts", Duration::from_secs(20), is_recounted).await.unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn claim_that_changes_its_pod_is_charged_like_a_new_one() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    prepare_gpus(&admin).await;
+    quota(&admin, "gpus", json!({"requests.a.io/gpu": "2"})).await;
+    let limits = json!({"a.io/gpu": "1"});
+    let first = claim_metadata("first", &pod(&admin, "p1", &limits).await);
+    let second = claim_metadata("second", &pod(&admin, "p2", &limits).await);
+    let give = async |name: &str, metadata: &Value| {
+        let patch = json!({"metadata": {"ownerReferences": metadata["ownerReferences"]}});
+        admin.merge(&format!("{CLAIMS}/{name}"), &patch).await.code
+    };
+    admin.create(CLAIMS, &claim(&first, 1)).await.ok();
+    assert_eq!(give("first", &second).await, 200, "the other pod has no claim");
+    assert_eq!(give("first", &first).await, 200);
+    admin.create(CLAIMS, &claim(&second, 1)).await.ok();
+    assert_eq!(give("first", &second).await, 403);
+    assert_eq!(give("second", &first).await, 403);
+    assert_eq!(give("first", &json!({})).await, 403);
+    let label = json!({"metadata": {"labels": {"a": "b"}}});
+    admin.merge(&format!("{CLAIMS}/first"), &label).await.ok();
     cluster.stop().await;
 }
 

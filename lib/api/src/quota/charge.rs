@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use kontiki_json::Value;
 
-use super::{Evaluator, ResourceList, UsageContext, in_scope, matches, parse_list, pods};
+use super::{Evaluator, ResourceList, UsageContext, devices, in_scope, matches, parse_list, pods};
 use crate::{meta, quantity::Quantity};
 
 /// The `status.used` of a quota after a write that replaces `old` by `new`; `None` if it does not
@@ -26,12 +26,15 @@ pub fn charge<'a>(
         return Ok(None);
     }
     let used = parse_list(&quota["status"]["used"]);
-    let usage = |object: Option<&Value>| {
+    let usage = |object: Option<&Value>, context: UsageContext<'_>| {
         let mut usage = object.map(|object| evaluator.usage(object, context)).unwrap_or_default();
         usage.retain(|name, _| hard.contains_key(name));
         usage
     };
-    let (after, before) = (usage(new_counted), usage(old_counted));
+    // Nothing records what such a claim was excused for, so it is charged like a new one.
+    let leaves_its_pod = old.zip(new).is_some_and(|(old, new)| devices::leaves_its_pod(old, new));
+    let before = usage(old_counted, if leaves_its_pod { context.now.into() } else { context });
+    let after = usage(new_counted, context);
     let (increased, decreased) = (increase(&after, &before), increase(&before, &after));
     // A pod that an update moves into the scope of a quota is counted but never rejected.
     let moved = evaluator.is_core("pods") && old.is_some() && old_counted.is_none();

@@ -84,6 +84,12 @@ fn charged_pod(claim: &Value, objects: &dyn DeviceObjects) -> Option<Value> {
     (is_only && owner["uid"] == meta::uid(&pod)).then_some(pod)
 }
 
+/// Whether an update takes a claim from the pod that may have excused it.
+pub(super) fn leaves_its_pod(old: &Value, new: &Value) -> bool {
+    let pod = |claim| extended_owner(claim).map(|owner| (&owner["name"], &owner["uid"]));
+    pod(old).is_some() && pod(old) != pod(new)
+}
+
 fn extended_owner(claim: &Value) -> Option<&Value> {
     let is_extended = meta::annotation(claim, EXTENDED_RESOURCE_CLAIM) == Some("true");
     meta::controller_of(claim).filter(|_| is_extended)
