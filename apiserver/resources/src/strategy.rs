@@ -38,6 +38,17 @@ pub trait Strategy: Send + Sync + 'static {
         let _ = object;
     }
 
+    /// Puts back those nulls of `patched`, the result of a mutating webhook or policy, that
+    /// validation has to see.
+    fn restore_nulls(&self, normalized: &mut Value, patched: &Value) {
+        let _ = (normalized, patched);
+    }
+
+    /// Undoes [`Strategy::restore_nulls`] after validation.
+    fn drop_nulls(&self, object: &mut Value) {
+        let _ = object;
+    }
+
     /// Warnings about the object as it was sent, before [`Strategy::prepare_for_create`] changes
     /// it.
     fn prepare_for_create_warnings(&self, object: &Value) -> Vec<String> {

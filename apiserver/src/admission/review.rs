@@ -151,6 +151,8 @@ impl<'a> Review<'a> {
             return Ok((changed, Vec::new()));
         }
         let (version, written) = written_kind(row, subresource);
+        // The strategy has the schema of the request's version only.
+        let patched = (row.schema.is_some() && version_index == 0).then(|| object.clone());
         let normalized = match &row.schema {
             Some(schema) => schema.normalize(object, false),
             None => {
@@ -167,7 +169,11 @@ impl<'a> Review<'a> {
         if version_index > 0 {
             object = self.convert(row, &self.resources[0], &object);
         }
-        self.attributes.resource.strategy.set_defaults(&mut object);
+        let strategy = &self.attributes.resource.strategy;
+        strategy.set_defaults(&mut object);
+        if let Some(patched) = patched {
+            strategy.restore_nulls(&mut object, &patched);
+        }
         Ok((object, unknown))
     }
 

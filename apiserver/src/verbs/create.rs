@@ -227,5 +227,7 @@ async fn validate(
         old: None,
         writer,
     };
-    state.admission.validate(state.reader(), &attributes).await
+    state.admission.validate(state.reader(), &attributes).await?;
+    resource.strategy.drop_nulls(object);
+    Ok(())
 }

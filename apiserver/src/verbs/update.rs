@@ -263,6 +263,7 @@ async fn validate(
         writer,
     };
     state.admission.validate(state.reader(), &attributes).await?;
+    strategy.drop_nulls(&mut new);
     Ok(new)
 }
 

@@ -2,11 +2,11 @@
 
 use kontiki_json::Value;
 
-use crate::schema::{Additional, Schema};
+use crate::schema::{Additional, Schema, Type};
 
 /// Removes nulls from non-nullable fields. A null is kept if the field has a default, which
 /// replaces it later.
-pub(crate) fn drop_nulls(value: &mut Value, schema: &Schema) {
+pub fn drop_nulls(value: &mut Value, schema: &Schema) {
     let is_dropped = |value: &Value, schema: &Schema| {
         value.is_null() && !schema.nullable && schema.default.is_none()
     };
@@ -22,6 +22,35 @@ pub(crate) fn drop_nulls(value: &mut Value, schema: &Schema) {
         Value::Array(items) => {
             if let Some(schema) = &schema.items {
                 items.iter_mut().for_each(|item| drop_nulls(item, schema));
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Puts back the nulls of required fields without a type, which `normalized` has lost since it was
+/// `original`. Kubernetes validates the patch of a webhook before it drops nulls, and such a null is
+/// valid. Tekton's webhook satisfies its schema in this way.
+pub fn restore_required_nulls(normalized: &mut Value, original: &Value, schema: &Schema) {
+    match (normalized, original) {
+        (Value::Object(map), Value::Object(original)) => {
+            for (name, value) in map.iter_mut() {
+                if let (Some(original), Some(schema)) = (original.get(name), schema.entry(name)) {
+                    restore_required_nulls(value, original, schema);
+                }
+            }
+            for name in schema.rules.iter().flat_map(|rules| &rules.required) {
+                let is_untyped = schema.entry(name).is_some_and(|it| it.value_type == Type::Any);
+                let was_null = original.get(name).is_some_and(Value::is_null);
+                if is_untyped && was_null && !map.contains_key(name) {
+                    map.insert((**name).to_owned(), Value::Null);
+                }
+            }
+        }
+        (Value::Array(items), Value::Array(original)) => {
+            let Some(schema) = &schema.items else { return };
+            for (item, original) in items.iter_mut().zip(original) {
+                restore_required_nulls(item, original, schema);
             }
         }
         _ => {}

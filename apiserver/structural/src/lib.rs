@@ -26,7 +26,7 @@ mod unchanged;
 mod validate;
 mod validations;
 
-pub use defaults::set_defaults;
+pub use defaults::{drop_nulls, restore_required_nulls, set_defaults};
 pub use list_types::validate_lists;
 pub use metadata::validate_embedded;
 pub use normalize::{Source, normalize, prune_converted};

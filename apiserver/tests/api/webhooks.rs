@@ -9,7 +9,7 @@ use kontiki_json::{Value, json};
 use kontiki_testkit::{Wait, eventually};
 
 use crate::{
-    custom_resources::{SHIRTS, establish, shirt},
+    custom_resources::{SHIRTS, definition, establish, establish_definition, shirt},
     fairness::allow,
     support::{APPLY_MAX, Caller, Cluster},
     test_webhook::{Webhook, at_once, patch},
@@ -107,12 +107,15 @@ async fn webhooks_change_and_refuse_objects() {
     assert_eq!(first["operation"], "CREATE");
     assert_eq!(first["options"]["fieldManager"], "test");
     assert_eq!(first["userInfo"]["username"], "admin");
-    // One for each kind of configuration.
-    assert_eq!(server.connections(), 2, "connections are not reused");
     admin.delete(&format!("{MAPS}/small")).await.ok();
     let deletions = server.reviews();
     assert!(deletions.iter().all(|review| review["operation"] == "DELETE"));
     assert_eq!(deletions[1]["oldObject"]["data"]["size"], "5");
+    // A connection may return to its pool just after the next call has opened another one.
+    for _ in 0..20 {
+        admin.create(&format!("{MAPS}?dryRun=All"), &map("probe", &json!({}))).await.ok();
+    }
+    assert!(server.connections() < 10, "connections are not reused");
     cluster.stop().await;
 }
 
@@ -294,4 +297,33 @@ async fn webhooks_see_custom_resources_in_the_version_of_their_rules() {
         }
         wait.again("not yet").await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn null_of_a_webhook_satisfies_a_required_field_without_a_type_and_is_not_stored() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let mut untyped = definition();
+    let schema = &mut untyped["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+    schema["properties"]["spec"]["properties"]["size"] =
+        json!({"x-kubernetes-preserve-unknown-fields": true});
+    establish_definition(&admin, &untyped).await;
+    let without_size = shirt(&json!({"size": null}));
+    assert_eq!(admin.create(SHIRTS, &without_size).await.code, 422);
+
+    let change = json!([{"op": "add", "path": "/spec/size", "value": null}]);
+    let server = Webhook::start(&cluster, move |_, _| at_once(patch(&change))).await;
+    let rules = json!({"rules": [{
+        "apiGroups": ["example.com"], "apiVersions": ["v1"], "operations": ["*"],
+        "resources": ["shirts"],
+    }]});
+    let size = webhook("size.example.com", &server.client("/size"), &rules);
+    configure(&admin, "mutating", "size", &[size]).await;
+    let is_created = async || admin.create(SHIRTS, &without_size).await.code == 201;
+    eventually("the webhook applies", APPLY_MAX, is_created).await.unwrap();
+    let one = format!("{SHIRTS}/a");
+    assert_eq!(admin.get(&one).await.ok()["spec"], json!({"replicas": 1}));
+    let changed = admin.merge(&one, &json!({"spec": {"size": 5, "replicas": 2}})).await.ok();
+    assert_eq!(changed["spec"], json!({"replicas": 2}));
+    cluster.stop().await;
 }

@@ -244,6 +244,14 @@ impl Strategy for CustomKind {
         structural::set_defaults(object, self.schema());
     }
 
+    fn restore_nulls(&self, normalized: &mut Value, patched: &Value) {
+        structural::restore_required_nulls(normalized, patched, self.schema());
+    }
+
+    fn drop_nulls(&self, object: &mut Value) {
+        structural::drop_nulls(object, self.schema());
+    }
+
     fn prepare_for_create(&self, object: &mut Value, _: &Context<'_>) {
         if self.has_status {
             restore(object, &Value::Null, "status");
