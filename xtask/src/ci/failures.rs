@@ -6,19 +6,22 @@ const TESTS_MAX: usize = 5;
 const LINES_MAX: usize = 20;
 const LINE_LENGTH_MAX: usize = 240;
 
-/// Returns the failed tests of nextest's JUnit report, each with the end of what its first failed
+/// Returns the failed tests of nextest's JUnit report, each with the end of what a failed
 /// try wrote to standard error. The cause of a panic or of a returned error is there.
 pub(super) fn describe(report: &str) -> String {
-    let failed = report.split("<testcase").skip(1).filter(|case| case.contains("<failure"));
-    failed.take(TESTS_MAX).map(describe_case).collect()
+    let has_failed = |case: &&str| case.contains("<failure") || case.contains("<error");
+    let failed: Vec<&str> = report.split("<testcase").skip(1).filter(has_failed).collect();
+    let shown: String = failed.iter().take(TESTS_MAX).map(|case| describe_case(case)).collect();
+    match failed.len().saturating_sub(TESTS_MAX) {
+        0 => shown,
+        others => format!("{shown}{others} more have failed\n"),
+    }
 }
 
 fn describe_case(case: &str) -> String {
     let name = between(case, " name=\"", "\"");
     let errors = unescape(between(case, "<system-err>", "</system-err>"));
-    let is_backtrace = |line: &str| line.eq_ignore_ascii_case("stack backtrace:");
-    let lines = errors.lines().take_while(|line| !is_backtrace(line));
-    let lines: Vec<&str> = lines.filter(|line| !line.trim().is_empty()).collect();
+    let lines = without_backtraces(&errors);
     let mut text = format!("{name} has failed, and ended with:\n");
     for line in &lines[lines.len().saturating_sub(LINES_MAX)..] {
         text.push_str("    ");
@@ -26,6 +29,17 @@ fn describe_case(case: &str) -> String {
         text.push('\n');
     }
     text
+}
+
+/// Returns the lines that say something. The frames of a backtrace are indented.
+fn without_backtraces(text: &str) -> Vec<&str> {
+    let mut is_backtrace = false;
+    let is_kept = |line: &&str| {
+        is_backtrace = line.eq_ignore_ascii_case("stack backtrace:")
+            || (is_backtrace && line.starts_with(' '));
+        !is_backtrace && !line.trim().is_empty()
+    };
+    text.lines().filter(is_kept).collect()
 }
 
 fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
@@ -45,7 +59,7 @@ mod tests {
 
     #[test]
     fn flaky_test_is_shown_with_the_end_of_its_failed_try() {
-        let progress = "progress\n".repeat(100);
+        let progress = "stack backtrace:\n   0: task\nprogress\n".repeat(100);
         let report = format!(
             r#"<testsuite name="lab">
             <testcase name="good" classname="lab" time="0.1"/>
