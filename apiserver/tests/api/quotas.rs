@@ -122,6 +122,11 @@ async fn claim_that_changes_its_pod_is_charged_like_a_new_one() {
     assert_eq!(give("first", &json!({})).await, 403);
     let label = json!({"metadata": {"labels": {"a": "b"}}});
     admin.merge(&format!("{CLAIMS}/first"), &label).await.ok();
+
+    admin.delete(&format!("{PODS}/p1?propagationPolicy=Orphan")).await.ok();
+    let is_orphaned = async || give("first", &json!({})).await == 200;
+    eventually("the claim may leave", Duration::from_secs(20), is_orphaned).await.unwrap();
+    assert_eq!(used(&admin, "gpus").await, json!({"requests.a.io/gpu": "2"}));
     cluster.stop().await;
 }
 

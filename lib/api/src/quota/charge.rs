@@ -32,7 +32,8 @@ pub fn charge<'a>(
         usage
     };
     // Nothing records what such a claim was excused for, so it is charged like a new one.
-    let leaves_its_pod = old.zip(new).is_some_and(|(old, new)| devices::leaves_its_pod(old, new));
+    let leaves_its_pod =
+        old.zip(new).is_some_and(|(old, new)| devices::leaves_its_pod(old, new, context));
     let before = usage(old_counted, if leaves_its_pod { context.now.into() } else { context });
     let after = usage(new_counted, context);
     let (increased, decreased) = (increase(&after, &before), increase(&before, &after));

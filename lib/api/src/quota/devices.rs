@@ -70,24 +70,36 @@ pub(super) fn add_usage(claim: &Value, context: UsageContext<'_>, usage: &mut Re
 /// Returns the pod for whose extended resources the scheduler has made a claim, and which is
 /// charged for them already. Anybody can write such a claim, so a pod excuses only one.
 fn charged_pod(claim: &Value, objects: &dyn DeviceObjects) -> Option<Value> {
-    let owner = extended_owner(claim)?;
-    let namespace = meta::namespace(claim);
-    let pod = objects.pod(namespace, owner["name"].as_str()?)?;
+    let pod = owning_pod(claim, objects)?;
     let is_rival = |other: &Value| {
         meta::name(other) != meta::name(claim)
-            && extended_owner(other).is_some_and(|other| other["uid"] == owner["uid"])
+            && extended_owner(other).is_some_and(|owner| owner["uid"] == meta::uid(&pod))
     };
     let is_only = match pod["status"]["extendedResourceClaimStatus"]["resourceClaimName"].as_str() {
         Some(name) => name == meta::name(claim),
-        None => !objects.claims(namespace).iter().any(is_rival),
+        None => !objects.claims(meta::namespace(claim)).iter().any(is_rival),
     };
-    (is_only && owner["uid"] == meta::uid(&pod)).then_some(pod)
+    is_only.then_some(pod)
 }
 
-/// Whether an update takes a claim from the pod that may have excused it.
-pub(super) fn leaves_its_pod(old: &Value, new: &Value) -> bool {
-    let pod = |claim| extended_owner(claim).map(|owner| (&owner["name"], &owner["uid"]));
-    pod(old).is_some() && pod(old) != pod(new)
+/// Whether an update takes a claim from a pod that may have excused it. A pod that has ended excuses
+/// nothing, so the garbage collector can orphan its claim also if the quota is full.
+pub(super) fn leaves_its_pod(old: &Value, new: &Value, context: UsageContext<'_>) -> bool {
+    let owner = |claim| extended_owner(claim).map(|owner| (&owner["name"], &owner["uid"]));
+    if owner(old) == owner(new) {
+        return false;
+    }
+    let mut of_pod = ResourceList::new();
+    if let Some(pod) = context.devices.and_then(|objects| owning_pod(old, objects)) {
+        pods::add_usage(&pod, context.now, &mut of_pod);
+    }
+    of_pod.keys().any(|name| is_extended_request(name))
+}
+
+fn owning_pod(claim: &Value, objects: &dyn DeviceObjects) -> Option<Value> {
+    let owner = extended_owner(claim)?;
+    let pod = objects.pod(meta::namespace(claim), owner["name"].as_str()?)?;
+    (owner["uid"] == meta::uid(&pod)).then_some(pod)
 }
 
 fn extended_owner(claim: &Value) -> Option<&Value> {
