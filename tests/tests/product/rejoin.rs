@@ -26,6 +26,16 @@ async fn settled(server: &Server) -> Result<String> {
     .await
 }
 
+/// Waits until a server has settled as a new member. Its former member is listed for a moment longer.
+async fn replaced(server: &Server, former: &[String]) -> Result<()> {
+    eventually("a new member", || async {
+        let id = settled(server).await?;
+        ensure!(!former.contains(&id), "it is still {id}");
+        Ok(())
+    })
+    .await
+}
+
 async fn logged(server: &Server, text: &str) -> Result<()> {
     eventually(text, || async {
         ensure!(server.log().contains(text), "{}", server.log());
@@ -54,7 +64,7 @@ async fn server_comes_back_as_a_new_member_whatever_it_has_lost() -> Result<()> 
         server.kill()?;
         lose(&server.data_dir())?;
         server.start_ready().await?;
-        assert_ne!(settled(server).await?, before);
+        replaced(server, &[before]).await?;
     }
     let kept = cluster.servers[0].data_dir().join("store.damaged/state/CURRENT");
     assert_eq!(fs::read_to_string(kept)?, "noise");
@@ -74,7 +84,7 @@ async fn server_waits_for_a_quorum_and_stays_out_once_it_is_removed() -> Result<
     assert!(!three.data_dir().join("store.damaged").exists());
     two.start_ready().await?;
     three.ready().await?;
-    assert_ne!(settled(three).await?, before);
+    replaced(three, &[before]).await?;
 
     three.kill()?;
     one.kontiki(&["member", "remove", "three"])?.success()?;
@@ -107,7 +117,7 @@ async fn server_that_is_set_back_to_a_replaced_member_joins_unless_it_was_remove
     three.kill()?;
     copy(snapshot.path(), &three.data_dir())?;
     three.start_ready().await?;
-    assert!(![original, successor].contains(&settled(three).await?));
+    replaced(three, &[original, successor]).await?;
 
     three.kill()?;
     one.kontiki(&["member", "remove", "three"])?.success()?;
@@ -164,6 +174,5 @@ async fn late_disk_is_used_unless_its_member_was_replaced() -> Result<()> {
     let interim = settled(three).await?;
     mount(three, "disk")?;
     logged(three, "has been replaced").await?;
-    assert!(![original, interim].contains(&settled(three).await?));
-    Ok(())
+    replaced(three, &[original, interim]).await
 }
