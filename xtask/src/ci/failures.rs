@@ -4,10 +4,11 @@
 /// How many tests are shown, and how much of each.
 const TESTS_MAX: usize = 5;
 const LINES_MAX: usize = 20;
+const PANIC_LINES: usize = 4;
 const LINE_LENGTH_MAX: usize = 240;
 
-/// Returns the failed tests of nextest's JUnit report, each with the end of what a failed
-/// try wrote to standard error. The cause of a panic or of a returned error is there.
+/// Returns the failed tests of nextest's JUnit report, each with the last panic of a failed try
+/// and the end of its standard error. The cause of a returned error is at that end.
 pub(super) fn describe(report: &str) -> String {
     let has_failed = |case: &&str| case.contains("<failure") || case.contains("<error");
     let failed: Vec<&str> = report.split("<testcase").skip(1).filter(has_failed).collect();
@@ -23,7 +24,10 @@ fn describe_case(case: &str) -> String {
     let errors = unescape(between(case, "<system-err>", "</system-err>"));
     let lines = without_backtraces(&errors);
     let mut text = format!("{name} has failed, and ended with:\n");
-    for line in &lines[lines.len().saturating_sub(LINES_MAX)..] {
+    let (start, end) = lines.split_at(lines.len().saturating_sub(LINES_MAX));
+    // The logs of a test's servers follow its panic.
+    let panic = start.iter().rposition(|line| line.contains("panicked at")).unwrap_or(start.len());
+    for line in start[panic..].iter().take(PANIC_LINES).chain(end) {
         text.push_str("    ");
         text.extend(line.chars().take(LINE_LENGTH_MAX));
         text.push('\n');
@@ -67,7 +71,8 @@ mod tests {
                 <failure message="test passed on attempt 2/2" type="flaky failure"/>
                 <flakyFailure message="Error" type="test failure with exit code 101">Error
                     <system-out>running 1 test</system-out>
-                    <system-err>{progress}Error: &quot;a &lt;b&gt; &amp;lt;&quot;
+                    <system-err>thread panicked at a.rs
+{progress}Error: &quot;a &lt;b&gt; &amp;lt;&quot;
 
 Stack backtrace:
    0: main
@@ -78,6 +83,7 @@ Stack backtrace:
         let text = describe(&report);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "flaky has failed, and ended with:");
-        assert_eq!(lines[LINES_MAX..], ["    Error: \"a <b> &lt;\""]);
+        assert_eq!(lines[1], "    thread panicked at a.rs");
+        assert_eq!(lines[PANIC_LINES + LINES_MAX..], ["    Error: \"a <b> &lt;\""]);
     }
 }
