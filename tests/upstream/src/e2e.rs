@@ -26,6 +26,9 @@ pub struct Options {
     /// Tests that run at the same time; serial ones follow alone
     #[arg(long, default_value_t = 8)]
     processes: u8,
+    /// Workers of the cluster; the tests of autoscaling request more processors than two have
+    #[arg(long, default_value_t = 2)]
+    workers: usize,
     /// The tests, as a label filter of Ginkgo
     #[arg(long, default_value = "Conformance")]
     labels: String,
@@ -47,7 +50,8 @@ pub fn run(options: &Options) -> Result<bool> {
     fs::create_dir_all(&options.results).context("--results")?;
     let results = options.results.canonicalize()?;
     let server_flags = Vec::from_iter(options.server_flags.iter().map(String::as_str));
-    let builder = Cluster::builder().servers(3).workers(2).server_flags(&server_flags);
+    let builder =
+        Cluster::builder().servers(3).workers(options.workers).server_flags(&server_flags);
     let command = |cluster: &Cluster| Ok(ginkgo(cluster, options, &programs, &results));
     let (passed, log) = suite::run("e2e", builder, &options.images, &results, command)?;
     let start = log.rfind("\nSummarizing ").or_else(|| log.rfind("\nRan "));

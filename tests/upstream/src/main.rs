@@ -26,7 +26,7 @@ enum Command {
         /// Kubeconfig with an administrator's certificate
         kubeconfig: PathBuf,
     },
-    /// Run the e2e suite of Kubernetes on three servers and two workers in the lab
+    /// Run the e2e suite of Kubernetes on three servers and their workers in the lab
     E2e(e2e::Options),
     /// Run the conformance suite of Gateway API on one server and two workers in the lab
     Gateway(gateway::Options),
