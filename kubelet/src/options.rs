@@ -38,8 +38,8 @@ pub struct Options {
     pub node_addresses: Vec<IpAddr>,
     /// Directory of everything that outlives a reboot.
     pub data_dir: PathBuf,
-    /// Where CSI drivers and other tools look for `data_dir`. It becomes a link to it, unless it is
-    /// in use. `None` if they are configured with `data_dir`.
+    /// Where CSI drivers and other tools look for pods and plugins. The kubelet takes it, unless it
+    /// is in use. `None` if they are configured with `data_dir`.
     pub well_known_dir: Option<PathBuf>,
     /// Directory of state that does not outlive a reboot.
     pub run_dir: PathBuf,

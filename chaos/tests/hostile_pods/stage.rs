@@ -203,9 +203,6 @@ fn prepare_host(cluster: &Cluster, host: &Host, flags: &str) -> Result<()> {
     host.run(&["mount", "--make-private", DATA])?;
     host.run(&["mount", "-o", "loop", &image, DATA])?;
     host.run(&["mount", "--make-shared", DATA])?;
-    let kubelet = format!("{DATA}/kubelet");
-    host.run(&["mkdir", &kubelet])?;
-    host.run(&["mount", "--bind", &kubelet, "/var/lib/kubelet"])?;
     let memory = number(&fs::read_to_string("/proc/meminfo")?, "MemTotal:")? << 10;
     let flags = format!(
         "{flags} --system-reserved=memory={} --pod-max-pids=2500 \

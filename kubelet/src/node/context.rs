@@ -117,7 +117,9 @@ impl Context {
         let cache = ApiCache::start(&node, options.watched.clone());
         let data_dir = &options.data_dir;
         let paths = options.paths();
-        let plugin_root = volumes::link_plugin_root(data_dir, options.well_known_dir.as_deref());
+        // The next step creates this directory.
+        let is_new = !paths.pods().exists();
+        let plugin_root = volumes::prepare_plugin_root(data_dir, options.well_known_dir.as_deref());
         let machine = Machine::read(data_dir);
         let devices = DeviceManager::open(plugin_root.join("device-plugins"), node.clone());
         let gc = GcPolicy {
@@ -155,7 +157,7 @@ impl Context {
         let guard = fencing::state_directory(&options.run_dir, data_dir);
         let deadlines = options.fencing_deadlines.clone();
         Context {
-            state: NodeState::new(node.status.clone(), !paths.pods().exists()),
+            state: NodeState::new(node.status.clone(), is_new),
             containers: Containers::default(),
             host_ports: HostPorts::default(),
             images: Arc::new(images),

@@ -48,7 +48,9 @@ use std::{
 pub use counts::Count;
 pub use csi::{
     CsiHandler,
-    root::{is_own_link as is_plugin_root_link, link as link_plugin_root},
+    root::{
+        folder as plugin_folder, is_own_link as is_plugin_root_link, prepare as prepare_plugin_root,
+    },
 };
 pub use error::Error;
 use jiff::Timestamp;
@@ -76,7 +78,7 @@ pub use writable::{Backing, WritableVolume};
 
 pub struct Options {
     pub paths: Paths,
-    /// The data directory under the path that drivers know, from [`link_plugin_root`].
+    /// The data directory under the path that drivers know, from [`prepare_plugin_root`].
     pub plugin_root: PathBuf,
     /// The id of the current boot. Mounts that were recorded with another boot id no longer exist.
     pub boot_id: String,

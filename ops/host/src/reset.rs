@@ -9,6 +9,7 @@ mod containers;
 mod data;
 mod foreign;
 mod iptables;
+mod kubelet_folder;
 mod layout;
 mod name;
 mod network;

@@ -28,13 +28,13 @@ use crate::{
 /// Where a node keeps its local volumes, seen from inside its host.
 pub const LOCAL_VOLUMES: &str = "/var/lib/kontiki/kubelet/local-volumes";
 const LOG_TAIL_LINES: usize = 20;
+const VAR_LIB: &str = "var-lib";
 
 /// Directories whose paths programs hard-code, each bound to a directory of the host's own disk.
-const DISK_BINDS: [(&str, &str); 6] = [
-    ("var-lib-cni", "/var/lib/cni"),
-    ("var-lib-containerd", "/var/lib/containerd"),
+/// All of `/var/lib` is among them, because a node decides whether `kubelet` there is a link.
+const DISK_BINDS: [(&str, &str); 4] = [
+    (VAR_LIB, "/var/lib"),
     ("var-lib-kontiki", "/var/lib/kontiki"),
-    ("var-lib-kontiki/kubelet", "/var/lib/kubelet"),
     ("var-log-containers", "/var/log/containers"),
     ("var-log-pods", "/var/log/pods"),
 ];
@@ -181,7 +181,11 @@ impl Host {
         command.arg0("kontiki-lab-init").arg(&self.full_name).arg(&self.name);
         for (directory, target) in DISK_BINDS {
             let source = self.disk.join(directory);
-            for path in [source.as_path(), Path::new(target)] {
+            let mount_point = match target.strip_prefix("/var/lib/") {
+                Some(name) => self.disk.join(VAR_LIB).join(name),
+                None => target.into(),
+            };
+            for path in [&source, &mount_point] {
                 fs::create_dir_all(path).with_context(|| format!("make {}", path.display()))?;
             }
             command.arg(source).arg(target);

@@ -111,9 +111,8 @@ impl<'a> Machine<'a> {
 
     /// Returns the paths of all files and directories that an installation could have made.
     pub(crate) fn files(&self) -> Result<BTreeSet<String>> {
-        // These paths do not come from an installation: `mount` keeps its own table in
-        // `/run/mount`, and the lab makes the kubelet's directory.
-        let others = "! -path '/run/mount*' ! -path /var/lib/kontiki/kubelet";
+        // `mount` keeps its own table in `/run/mount`, which does not come from an installation.
+        let others = "! -path '/run/mount*'";
         let list = self.shell(&format!("find / /run /var/lib/kontiki -xdev {others}"))?;
         Ok(list.lines().map(str::to_owned).collect())
     }

@@ -1,11 +1,14 @@
 //! The path by which drivers know the kubelet's data directory.
 //!
 //! Manifests of drivers mount `/var/lib/kubelet/pods`, `plugins` and `plugins_registry` into their
-//! containers at the same paths. So `/var/lib/kubelet` is a link to the data directory, and paths in
-//! calls of drivers begin with it.
+//! containers at the same paths. So paths in calls of drivers begin with `/var/lib/kubelet`. On a
+//! new node that is a [`folder`]. It is a link to the data directory if that is on another disk, or
+//! has the files of pods already.
 //!
 //! The link is relative. A pod that sees the host's root at `/host` or `/proc/1/root` would resolve
 //! an absolute link in its own container.
+
+pub mod folder;
 
 use std::{
     fs, io,
@@ -20,11 +23,11 @@ use super::error::Error;
 /// Directories that manifests of drivers expect.
 const EXPECTED: [&str; 3] = ["plugins", "plugins_registry", "pods"];
 
-/// The path to use in calls of drivers: `well_known` if it leads to `data_dir`, which it does after
-/// this call unless something else is there.
-pub fn link(data_dir: &Path, well_known: Option<&Path>) -> PathBuf {
+/// The path to use in calls of drivers: `well_known` if it has the same pods and plugins as
+/// `data_dir`, which it does after this call unless something else is there.
+pub fn prepare(data_dir: &Path, well_known: Option<&Path>) -> PathBuf {
     let Some(well_known) = well_known else { return data_dir.to_owned() };
-    match make_link(data_dir, well_known) {
+    match make_folder_or_link(data_dir, well_known) {
         Ok(()) => well_known.to_owned(),
         Err(problem) => {
             tracing::warn!(
@@ -43,14 +46,21 @@ pub fn is_own_link(data_dir: &Path, well_known: &Path) -> bool {
     target == data_dir || relative_target(data_dir, well_known).is_ok_and(|own| own == target)
 }
 
-fn make_link(data_dir: &Path, well_known: &Path) -> Result<(), Error> {
+fn is_same_file(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino())).ok();
+    identity(one).is_some_and(|found| identity(other) == Some(found))
+}
+
+fn make_folder_or_link(data_dir: &Path, well_known: &Path) -> Result<(), Error> {
     let failed = |error: io::Error| Error::Link { path: well_known.to_owned(), source: error };
+    if folder::claim(data_dir, well_known).map_err(failed)? {
+        return Ok(());
+    }
     for name in EXPECTED {
         fs::create_dir_all(data_dir.join(name)).map_err(failed)?;
     }
-    let identity = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
-    match identity(well_known) {
-        Ok(found) if identity(data_dir).is_ok_and(|own| own == found) => {
+    match fs::metadata(well_known) {
+        Ok(_) if is_same_file(well_known, data_dir) => {
             // Drivers work with the absolute link too, so a full disk must not change their paths.
             if let Err(error) = replace_absolute_link(data_dir, well_known) {
                 tracing::warn!(
@@ -109,6 +119,12 @@ fn relative_target(data_dir: &Path, well_known: &Path) -> io::Result<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Prepares the path for a node that has run pods before.
+    fn link(data_dir: &Path, well_known: Option<&Path>) -> PathBuf {
+        fs::create_dir_all(data_dir.join("pods")).unwrap();
+        prepare(data_dir, well_known)
+    }
 
     #[test]
     fn well_known_path_leads_to_data_directory_unless_it_is_in_use() {

@@ -10,14 +10,11 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_ingress::handover;
-use kontiki_kubelet::volumes::{
-    filesystem::{mounts_below, unmount_and_remove_empty},
-    is_plugin_root_link,
-};
+use kontiki_kubelet::volumes::filesystem::{mounts_below, unmount_and_remove_empty};
 use kontiki_netproxy::command;
 
 use super::{
-    foreign,
+    foreign, kubelet_folder,
     layout::{Layout, is_ours},
     own_names,
 };
@@ -41,7 +38,6 @@ const DISKS: [&str; 10] = [
 const MOUNTED_IN: [&str; 5] =
     ["containerd/root", "containerd/state", "local-volumes", "plugins", "pods"];
 const CONTAINER_LOGS: &str = "/var/log/containers";
-const KUBELET_LINK: &str = "/var/lib/kubelet";
 const LOGIND_SETTINGS: &str = "/run/systemd/logind.conf.d/zz-kontiki.conf";
 
 /// Unmounts volumes and deletes runtime state, logs and data. Returns notes about what was kept.
@@ -64,11 +60,9 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
         remove_logs(layout)?;
         restore_logind().await?;
     }
-    if is_plugin_root_link(&layout.kubelet(), Path::new(KUBELET_LINK)) {
-        kontiki_files::remove_if_exists(Path::new(KUBELET_LINK))?;
-    }
+    let mut notes = kubelet_folder::remove(&layout.kubelet(), Path::new(kubelet_folder::PATH))?;
     kontiki_upgrade::remove_kept_binaries(&layout.data_dir)?;
-    let mut notes = empty_data_directory(&directory, layout.is_worker(), &mounts(&directory)?)?;
+    notes.extend(empty_data_directory(&directory, layout.is_worker(), &mounts(&directory)?)?);
     notes.extend(mounts(Path::new("/"))?.iter().filter(|mount| is_local_volume(mount)).map(
         |mount| format!("Kept the mount {}, a volume in another data folder.", mount.display()),
     ));
@@ -98,7 +92,7 @@ async fn restore_logind() -> Result<()> {
 }
 
 /// Mount points below a directory, outer ones first.
-fn mounts(directory: &Path) -> Result<Vec<PathBuf>> {
+pub(super) fn mounts(directory: &Path) -> Result<Vec<PathBuf>> {
     let mounts = mounts_below(directory).context("cannot read the table of mounts")?;
     Ok(mounts.into_iter().map(|mount| mount.path).filter(|path| path != directory).collect())
 }
@@ -124,7 +118,7 @@ fn own_mounts(
     Ok(own)
 }
 
-fn unmount(list: impl Fn() -> Result<Vec<PathBuf>>) -> Result<()> {
+pub(super) fn unmount(list: impl Fn() -> Result<Vec<PathBuf>>) -> Result<()> {
     let mut problem = None;
     for mount in list()?.iter().rev() {
         // This call also fails if the unmounted directory is not empty, so its error is reported
@@ -248,7 +242,7 @@ fn empty_data_directory(
 }
 
 /// Deletes a file or a tree, except for the `kept` paths and the directories that lead to them.
-fn delete(path: &Path, kept: &[PathBuf]) -> Result<()> {
+pub(super) fn delete(path: &Path, kept: &[PathBuf]) -> Result<()> {
     if kept.iter().any(|inner| inner == path) {
         return Ok(());
     }

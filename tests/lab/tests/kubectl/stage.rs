@@ -90,7 +90,7 @@ impl Stage {
 fn offer_gpus(cluster: &Cluster) -> Result<Runtime> {
     // Through process 1 of the host, because the sockets' paths on its disk are too long.
     let root = PathBuf::from(format!("/proc/{}/root", cluster.lab().host(WORKER)?.init_pid()?));
-    let mut options = gpu::Options::new(root.join("var/lib/kontiki/kubelet"));
+    let mut options = gpu::Options::new(root.join("var/lib/kubelet"));
     options.cdi_dir = root.join("run/cdi");
     let counted = gpu::Driver::new(options.clone());
     let claimed = gpu::Driver::with_claims(options, cluster.client(&[SERVER])?, WORKER);
