@@ -18,7 +18,7 @@ use k8s_openapi::{
 };
 use kontiki_api::{
     Object,
-    cron::{Schedule, time_zone},
+    cron::{Schedule, host_time_zone, time_zone},
     time::elapsed,
 };
 
@@ -37,7 +37,7 @@ pub(crate) struct CronJobController {
 impl CronJobController {
     /// Schedules without `timeZone` are in the zone of this machine.
     pub(crate) fn new() -> CronJobController {
-        CronJobController { zone: TimeZone::system() }
+        CronJobController { zone: host_time_zone() }
     }
 }
 

@@ -95,5 +95,10 @@ pub fn time_zone(name: &str) -> Option<TimeZone> {
     matches_case.then_some(zone)
 }
 
+/// The host's time zone, for schedules that name none. A host without one has UTC.
+pub fn host_time_zone() -> TimeZone {
+    TimeZone::try_system().unwrap_or(TimeZone::UTC)
+}
+
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 //! Jobs and CronJobs.
 
-use jiff::{Timestamp, tz::TimeZone};
+use jiff::Timestamp;
 use kontiki_api::{
     cron::{self, Schedule},
     meta,
@@ -70,7 +70,7 @@ fn next(cron_job: &Value) -> Option<Timestamp> {
     }
     let zone = match at(cron_job, "spec.timeZone").as_str() {
         Some(name) => cron::time_zone(name)?,
-        None => TimeZone::system(),
+        None => cron::host_time_zone(),
     };
     let time = |path| meta::parse_time(text(cron_job, path));
     let last = time("status.lastScheduleTime").or_else(|| time("metadata.creationTimestamp"))?;

@@ -35,11 +35,24 @@ spec:
   ports: [{port: 80, targetPort: 8080, nodePort: 30080}]
 ";
 
+const NIGHTLY: &str = "
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: nightly}
+spec:
+  schedule: 0 3 * * *
+  timeZone: Europe/Berlin
+  suspend: true
+  jobTemplate:
+    spec: {template: {spec: {restartPolicy: Never, containers: [{name: job, image: none}]}}}
+";
+
 pub(super) fn deploy(cluster: &Cluster) -> Result<()> {
     apply(WEB)?;
     // Ten synced records a second would keep the emulator busy.
     apply(&JOURNAL.replace("args: [", "env: [{name: RATE, value: '1'}]\n        args: ["))?;
     apply(PEERS)?;
+    apply(NIGHTLY).context("the guest has no time zones of its own")?;
     check(cluster)?;
     // This also checks that the bundled kubectl finds its credentials by itself.
     SERVER.expect("kubectl get pvc journal -o 'jsonpath={.status.phase}'", "Bound")
