@@ -259,6 +259,11 @@ start_unit() {
         *) start_failed "has exited" ;;
         esac
     done
+    # A new node needs a moment for its first rules.
+    for _ in 1 2 3 4 5 6 7 8 9 10; do
+        doctor --only host | grep -Eq '^error +rules' || break
+        sleep 1
+    done
     # It names what a firewall needs, for example.
     doctor --only host | grep -E '^(error|warning| )' || :
 }
