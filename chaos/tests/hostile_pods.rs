@@ -108,7 +108,8 @@ async fn is_evicted(
 /// The pod logs more than the disk holds, and goes on running.
 async fn logs_are_rotated(stage: &Stage<'_>, pod: &Pod) -> Result<String> {
     let (data, uid, mut peak) = (stage.data(WORKER)?, pod.uid(), 0);
-    let done = data.join(format!("kubelet/pods/{uid}/volumes/kubernetes.io~empty-dir/data/done"));
+    let pods = data.join("kubelet/root-dir/pods");
+    let done = pods.join(format!("{uid}/volumes/kubernetes.io~empty-dir/data/done"));
     stage.release(pod)?;
     let mut sample = || {
         let files = fs::read_dir(data.join(format!("logs/default_logs_{uid}/main")))?;

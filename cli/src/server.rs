@@ -330,6 +330,7 @@ impl Running {
             serving: self.base.identities.kubelet.clone(),
             roots: prepared.secrets.cluster.roots(),
             cluster: prepared.state.cluster.clone(),
+            cluster_version: Some(self.base.store.cluster_version()),
             name,
             heartbeats: Heartbeats::new(self.base.node_addresses[0], true),
             addresses: self.base.node_addresses.clone(),

@@ -41,6 +41,8 @@ pub struct Options {
     /// Where CSI drivers and other tools look for pods and plugins. The kubelet takes it, unless it
     /// is in use. `None` if they are configured with `data_dir`.
     pub well_known_dir: Option<PathBuf>,
+    /// Whether a new node makes `well_known_dir` a mount, and not a link.
+    pub may_mount_well_known_dir: bool,
     /// Directory of state that does not outlive a reboot.
     pub run_dir: PathBuf,
     pub pod_log_dir: PathBuf,
@@ -181,6 +183,7 @@ impl Options {
             node_name: node_name.to_owned(),
             node_addresses,
             well_known_dir: None,
+            may_mount_well_known_dir: false,
             run_dir: PathBuf::from("/run/kontiki"),
             pod_log_dir: PathBuf::from("/var/log/pods"),
             container_log_dir: PathBuf::from("/var/log/containers"),

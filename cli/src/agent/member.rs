@@ -1,5 +1,7 @@
 //! Joins an agent to its cluster, and keeps its certificates and its list of servers current.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use kontiki_base::{
     tasks::Tasks,
@@ -17,6 +19,8 @@ use kontiki_upgrade::Process;
 use tokio::sync::watch;
 
 use super::{node::NodeIdentity, tunnels};
+
+const VERSION_WAIT: Duration = Duration::from_secs(10);
 
 pub(super) struct Member {
     pub(super) identity: NodeIdentity,
@@ -37,8 +41,9 @@ pub(super) async fn join(
     let tls = tls::renewable_client_config(&node.roots, &node.client, &[b"h2"])?;
     servers.update(servers::with_join(&node.state.servers, join.as_deref()));
     // There are no heartbeats yet, so this request leaves a slow server by its own timeouts.
-    let settings =
-        servers::cluster_settings(&Client::remote_with(servers.clone(), tls.clone())).await;
+    let first_client = Client::remote_with(servers.clone(), tls.clone());
+    let settings = servers::cluster_settings(&first_client).await;
+    let cluster_version = version_for_new_node(config, &first_client).await;
     node.follow_settings(settings, &directory)?;
     let (client, steering) = Client::steered(servers.clone(), node.state.servers.clone(), tls);
     let addresses = node.addresses(config).await?;
@@ -60,11 +65,21 @@ pub(super) async fn join(
         serving: node.serving,
         roots: node.roots,
         cluster: node.state.cluster,
+        cluster_version,
         is_server: false,
         store_dir: None,
     };
     tunnels::steer(steering, &identity, tasks);
     Ok(Member { identity, client, credentials: node.client, servers: followed })
+}
+
+/// Asks for the cluster version at a node's first start. Later starts must not wait for a server.
+async fn version_for_new_node(config: &Common, client: &Client) -> Option<u32> {
+    if !kontiki_kubelet::volumes::plugin_folder::is_new(&config.data_dir.join("kubelet")) {
+        return None;
+    }
+    let reply = tokio::time::timeout(VERSION_WAIT, servers::list(client)).await;
+    Some(reply.ok()?.ok()?.cluster_version)
 }
 
 /// Restarts the agent. Its pods go on.

@@ -8,6 +8,7 @@ use std::{
 
 use futures::{FutureExt, TryFutureExt};
 use k8s_openapi::api::core::v1::Pod;
+use kontiki_api::cluster_version::Feature;
 use kontiki_base::{
     tasks::{TaskKind, Tasks},
     tls::{Credentials, Roots},
@@ -40,6 +41,8 @@ pub(crate) struct NodeIdentity {
     pub(crate) serving: Credentials,
     pub(crate) roots: Roots,
     pub(crate) cluster: ClusterSettings,
+    /// The cluster version, if it is known. Only a node's first start needs it.
+    pub(crate) cluster_version: Option<u32>,
     pub(crate) is_server: bool,
     /// The directory of an open store, for which the kubelet keeps space free.
     pub(crate) store_dir: Option<PathBuf>,
@@ -181,6 +184,9 @@ pub(super) fn kubelet_options(
         manifest_dir: Some(config.data_dir.join("manifests")),
         image_archive_dir: config.data_dir.join("images"),
         well_known_dir: Some("/var/lib/kubelet".into()),
+        // Another containerd may run in a mount namespace that would not see the mount.
+        may_mount_well_known_dir: config.container_runtime_endpoint.is_none()
+            && Feature::KubeletFolder.is_allowed_by(identity.cluster_version.unwrap_or(0)),
         containerd_endpoint: config
             .container_runtime_endpoint
             .as_deref()

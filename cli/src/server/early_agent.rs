@@ -144,6 +144,7 @@ async fn start_alone(
         serving: identities.kubelet.clone(),
         roots,
         cluster: state.cluster,
+        cluster_version: None,
         is_server: true,
         store_dir: None,
         size: list.size.clone(),

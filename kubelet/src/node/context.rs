@@ -117,9 +117,11 @@ impl Context {
         let cache = ApiCache::start(&node, options.watched.clone());
         let data_dir = &options.data_dir;
         let paths = options.paths();
-        // The next step creates this directory.
-        let is_new = !paths.pods().exists();
-        let plugin_root = volumes::prepare_plugin_root(data_dir, options.well_known_dir.as_deref());
+        // The next step creates this entry. As a link, it leads nowhere after a boot.
+        let is_new = paths.pods().symlink_metadata().is_err();
+        let well_known = options.well_known_dir.as_deref();
+        let plugin_root =
+            volumes::prepare_plugin_root(data_dir, well_known, options.may_mount_well_known_dir);
         let machine = Machine::read(data_dir);
         let devices = DeviceManager::open(plugin_root.join("device-plugins"), node.clone());
         let gc = GcPolicy {

@@ -54,6 +54,7 @@ features! {
     Respread              6 "replicas move back to a node that has returned",
     RoleLabel             6 "servers label their Nodes `node-role.kubernetes.io/control-plane`",
     DnsService            6 "the Service `kube-dns`",
+    KubeletFolder         6 "new nodes mount `/var/lib/kubelet`",
 }
 
 /// The version that this release announces.

@@ -9,7 +9,6 @@ mod containers;
 mod data;
 mod foreign;
 mod iptables;
-mod kubelet_folder;
 mod layout;
 mod name;
 mod network;

@@ -12,6 +12,7 @@ mod host_ports;
 mod ingress_restarts;
 mod install_script;
 mod kubectl;
+mod kubelet_folder;
 mod lab;
 mod loops;
 mod machine;

@@ -1,9 +1,8 @@
 //! The path by which drivers know the kubelet's data directory.
 //!
 //! Manifests of drivers mount `/var/lib/kubelet/pods`, `plugins` and `plugins_registry` into their
-//! containers at the same paths. So paths in calls of drivers begin with `/var/lib/kubelet`. On a
-//! new node that is a [`folder`]. It is a link to the data directory if that is on another disk, or
-//! has the files of pods already.
+//! containers at the same paths. So paths in calls of drivers begin with `/var/lib/kubelet`. A new
+//! node mounts a [`folder`] there. On other nodes it is a link to the data directory.
 //!
 //! The link is relative. A pod that sees the host's root at `/host` or `/proc/1/root` would resolve
 //! an absolute link in its own container.
@@ -24,10 +23,11 @@ use super::error::Error;
 const EXPECTED: [&str; 3] = ["plugins", "plugins_registry", "pods"];
 
 /// The path to use in calls of drivers: `well_known` if it has the same pods and plugins as
-/// `data_dir`, which it does after this call unless something else is there.
-pub fn prepare(data_dir: &Path, well_known: Option<&Path>) -> PathBuf {
+/// `data_dir`, which it does after this call unless something else is there. Only with
+/// `may_mount` does a new node get a mounted folder.
+pub fn prepare(data_dir: &Path, well_known: Option<&Path>, may_mount: bool) -> PathBuf {
     let Some(well_known) = well_known else { return data_dir.to_owned() };
-    match make_folder_or_link(data_dir, well_known) {
+    match mount_or_link(data_dir, well_known, may_mount) {
         Ok(()) => well_known.to_owned(),
         Err(problem) => {
             tracing::warn!(
@@ -51,9 +51,10 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
     identity(one).is_some_and(|found| identity(other) == Some(found))
 }
 
-fn make_folder_or_link(data_dir: &Path, well_known: &Path) -> Result<(), Error> {
+fn mount_or_link(data_dir: &Path, well_known: &Path, may_mount: bool) -> Result<(), Error> {
     let failed = |error: io::Error| Error::Link { path: well_known.to_owned(), source: error };
-    if folder::claim(data_dir, well_known).map_err(failed)? {
+    folder::unmount_deleted(well_known).map_err(failed)?;
+    if folder::mount(data_dir, well_known, may_mount).map_err(failed)? {
         return Ok(());
     }
     for name in EXPECTED {
@@ -120,10 +121,8 @@ fn relative_target(data_dir: &Path, well_known: &Path) -> io::Result<PathBuf> {
 mod tests {
     use super::*;
 
-    /// Prepares the path for a node that has run pods before.
     fn link(data_dir: &Path, well_known: Option<&Path>) -> PathBuf {
-        fs::create_dir_all(data_dir.join("pods")).unwrap();
-        prepare(data_dir, well_known)
+        prepare(data_dir, well_known, false)
     }
 
     #[test]

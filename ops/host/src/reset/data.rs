@@ -10,11 +10,14 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_ingress::handover;
-use kontiki_kubelet::volumes::filesystem::{mounts_below, unmount_and_remove_empty};
+use kontiki_kubelet::volumes::{
+    filesystem::{mounts_below, unmount_and_remove_empty},
+    is_plugin_root_link, plugin_folder,
+};
 use kontiki_netproxy::command;
 
 use super::{
-    foreign, kubelet_folder,
+    foreign,
     layout::{Layout, is_ours},
     own_names,
 };
@@ -38,6 +41,7 @@ const DISKS: [&str; 10] = [
 const MOUNTED_IN: [&str; 5] =
     ["containerd/root", "containerd/state", "local-volumes", "plugins", "pods"];
 const CONTAINER_LOGS: &str = "/var/log/containers";
+const KUBELET_LINK: &str = "/var/lib/kubelet";
 const LOGIND_SETTINGS: &str = "/run/systemd/logind.conf.d/zz-kontiki.conf";
 
 /// Unmounts volumes and deletes runtime state, logs and data. Returns notes about what was kept.
@@ -49,6 +53,9 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     remove_runtime_state(&layout.containerd_state())?;
     // The mount table lists canonical paths.
     let Ok(directory) = fs::canonicalize(&layout.data_dir) else { return Ok(Vec::new()) };
+    // Afterwards no link leads to `/var/lib/kubelet`, which may be another kubelet's by now.
+    plugin_folder::dissolve(&layout.kubelet(), Path::new(KUBELET_LINK))
+        .with_context(|| format!("cannot unmount {KUBELET_LINK}"))?;
     for inner in MOUNTED_IN {
         unmount(|| own_mounts(&directory, inner, mounts))?;
     }
@@ -60,9 +67,11 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
         remove_logs(layout)?;
         restore_logind().await?;
     }
-    let mut notes = kubelet_folder::remove(&layout.kubelet(), Path::new(kubelet_folder::PATH))?;
+    if is_plugin_root_link(&layout.kubelet(), Path::new(KUBELET_LINK)) {
+        kontiki_files::remove_if_exists(Path::new(KUBELET_LINK))?;
+    }
     kontiki_upgrade::remove_kept_binaries(&layout.data_dir)?;
-    notes.extend(empty_data_directory(&directory, layout.is_worker(), &mounts(&directory)?)?);
+    let mut notes = empty_data_directory(&directory, layout.is_worker(), &mounts(&directory)?)?;
     notes.extend(mounts(Path::new("/"))?.iter().filter(|mount| is_local_volume(mount)).map(
         |mount| format!("Kept the mount {}, a volume in another data folder.", mount.display()),
     ));
@@ -92,7 +101,7 @@ async fn restore_logind() -> Result<()> {
 }
 
 /// Mount points below a directory, outer ones first.
-pub(super) fn mounts(directory: &Path) -> Result<Vec<PathBuf>> {
+fn mounts(directory: &Path) -> Result<Vec<PathBuf>> {
     let mounts = mounts_below(directory).context("cannot read the table of mounts")?;
     Ok(mounts.into_iter().map(|mount| mount.path).filter(|path| path != directory).collect())
 }
@@ -118,7 +127,7 @@ fn own_mounts(
     Ok(own)
 }
 
-pub(super) fn unmount(list: impl Fn() -> Result<Vec<PathBuf>>) -> Result<()> {
+fn unmount(list: impl Fn() -> Result<Vec<PathBuf>>) -> Result<()> {
     let mut problem = None;
     for mount in list()?.iter().rev() {
         // This call also fails if the unmounted directory is not empty, so its error is reported
@@ -242,7 +251,7 @@ fn empty_data_directory(
 }
 
 /// Deletes a file or a tree, except for the `kept` paths and the directories that lead to them.
-pub(super) fn delete(path: &Path, kept: &[PathBuf]) -> Result<()> {
+fn delete(path: &Path, kept: &[PathBuf]) -> Result<()> {
     if kept.iter().any(|inner| inner == path) {
         return Ok(());
     }

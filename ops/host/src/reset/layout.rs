@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_files::DATA_DIR;
+use kontiki_kubelet::volumes::plugin_folder;
 use kontiki_membership::join::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -66,7 +67,7 @@ impl Layout {
             runtime_endpoint: endpoint.map(|path| path.trim_start_matches("unix://").into()),
             cni_conf_dir: None,
         });
-        let pods = names(&data_dir.join("kubelet/pods")).into_iter().collect();
+        let pods = names(&plugin_folder::pods(&data_dir.join("kubelet"))).into_iter().collect();
         Ok(Layout { data_dir, state, node, pods })
     }
 

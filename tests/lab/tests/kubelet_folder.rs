@@ -1,0 +1,84 @@
+//! A new node mounts `/var/lib/kubelet`, and its pods' files still belong to its data folder.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use kontiki_lab::cluster::Cluster;
+use kontiki_testkit::eventually;
+
+const SERVER: &str = "s1";
+const WORKER: &str = "w1";
+/// Timeout of each step, on a busy machine.
+const STEP_MAX: Duration = Duration::from_secs(90);
+const SCRATCH: &str = "pods/*/volumes/kubernetes.io~empty-dir/scratch";
+
+const MANIFEST: &str = r"
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: web, namespace: default}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      containers:
+      - {name: web, image: 'kontiki.dev/demo-web:v1', volumeMounts: [{name: scratch, mountPath: /s}]}
+      volumes: [{name: scratch, emptyDir: {}}]
+";
+
+#[test]
+fn pods_are_mounted_at_the_usual_path_and_move_with_the_data_folder() -> Result<()> {
+    Cluster::builder().agents_on(&[SERVER]).workers(1).build()?.run(run)
+}
+
+async fn run(cluster: &Cluster) -> Result<()> {
+    let shell = |host: &str, script: &str| cluster.lab().host(host)?.run(&["sh", "-ec", script]);
+    let has_usual_mounts = async |host: &str| {
+        let look = "grep ' /var/lib/kubelet/pods/.*projected' /proc/mounts
+            ! grep ' /var/lib/[a-z]*/kubelet/.*pods/' /proc/mounts";
+        eventually("a token is mounted at the usual path", STEP_MAX, async || shell(host, look))
+            .await
+    };
+    shell(WORKER, "mkdir /var/lib/kubelet; echo {} > /var/lib/kubelet/config.json")?;
+    cluster.start_first_server()?;
+    let read_token = async || shell(SERVER, "cat /var/lib/kontiki/agent-token");
+    let token = eventually("there is a token", STEP_MAX, read_token).await?;
+    cluster.join(WORKER, token.trim())?;
+    cluster.apply(MANIFEST)?;
+    has_usual_mounts(SERVER).await?;
+    has_usual_mounts(WORKER).await?;
+    let write = format!("cd /var/lib/kontiki/kubelet/{SCRATCH}; echo kept > file");
+    eventually("the volume is written", STEP_MAX, async || shell(WORKER, &write)).await?;
+
+    // The original stays, as it does until an administrator trusts the copy.
+    cluster.lab().power_off(WORKER)?;
+    cluster.lab().power_on(WORKER)?;
+    shell(WORKER, "cp -a /var/lib/kontiki /var/lib/copy")?;
+    cluster.add_flags(WORKER, &["--data-dir=/var/lib/copy"]);
+    cluster.join(WORKER, token.trim())?;
+    has_usual_mounts(WORKER).await?;
+    let files = shell(WORKER, &format!("cd /var/lib/kubelet; cat {SCRATCH}/file config.json"))?;
+    ensure!(files == "kept\n{}\n", "{files}");
+
+    // After a boot, the links of a data folder may lead to the pods of another kubelet.
+    cluster.lab().power_off(WORKER)?;
+    cluster.lab().power_on(WORKER)?;
+    let reset = |folder: &str| {
+        let binary = kontiki_lab::cluster::product()?;
+        shell(WORKER, &format!("{} reset --yes --data-dir {folder}", binary.display()))
+    };
+    let foreign = format!("/var/lib/kubelet/pods/{}/data", "f".repeat(32));
+    shell(WORKER, &format!("mount --mkdir -t tmpfs other {foreign}; touch {foreign}/rows"))?;
+    reset("/var/lib/kontiki")?;
+    shell(WORKER, &format!("rm {foreign}/rows; umount {foreign}; rm -r /var/lib/kubelet/pods"))?;
+
+    cluster.join(WORKER, token.trim())?;
+    has_usual_mounts(WORKER).await?;
+    cluster.stop_service(WORKER, STEP_MAX).await?;
+    reset("/var/lib/copy")?;
+    let look = "grep /kubelet /proc/mounts || :; find /var/lib -maxdepth 1 -name kubelet
+        find /var/lib/copy/kubelet ! -type d";
+    let left = shell(WORKER, look)?;
+    ensure!(left == "/var/lib/copy/kubelet/config.json\n", "{left}");
+    Ok(())
+}
