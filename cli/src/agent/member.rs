@@ -79,7 +79,13 @@ async fn version_for_new_node(config: &Common, client: &Client) -> Option<u32> {
         return None;
     }
     let reply = tokio::time::timeout(VERSION_WAIT, servers::list(client)).await;
-    Some(reply.ok()?.ok()?.cluster_version)
+    let Ok(Ok(list)) = reply else {
+        tracing::warn!(
+            "no server has told the cluster version, so /var/lib/kubelet will be a link"
+        );
+        return None;
+    };
+    Some(list.cluster_version)
 }
 
 /// Restarts the agent. Its pods go on.

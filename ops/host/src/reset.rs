@@ -26,6 +26,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use kontiki_command::{block_on, output::Output};
 use kontiki_config::fstab;
+use kontiki_kubelet::volumes::plugin_folder;
 
 use self::layout::Layout;
 use crate::{linked_settings, listing::names};
@@ -70,6 +71,7 @@ async fn reset(arguments: Arguments) -> Result<()> {
     if !arguments.delete_local_volumes {
         checks::no_local_volumes(&layout)?;
     }
+    plugin_folder::check_unmountable(&layout.kubelet(), Path::new(data::KUBELET_LINK))?;
     if !arguments.yes {
         confirm(&layout)?;
     }

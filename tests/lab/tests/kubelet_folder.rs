@@ -12,6 +12,10 @@ const WORKER: &str = "w1";
 const STEP_MAX: Duration = Duration::from_secs(90);
 const SCRATCH: &str = "pods/*/volumes/kubernetes.io~empty-dir/scratch";
 
+const EARLY_SERVICES: &str = "cd /var/lib; mkdir -p share kubelet/seccomp kubelet/device-plugins
+    echo profile > share/a.json; mount --bind share kubelet/seccomp
+    echo early > kubelet/device-plugins/early";
+
 const MANIFEST: &str = r"
 apiVersion: apps/v1
 kind: DaemonSet
@@ -50,23 +54,40 @@ async fn run(cluster: &Cluster) -> Result<()> {
     let write = format!("cd /var/lib/kontiki/kubelet/{SCRATCH}; echo kept > file");
     eventually("the volume is written", STEP_MAX, async || shell(WORKER, &write)).await?;
 
+    // After a boot, /etc/fstab and other services come before the kubelet.
+    cluster.lab().power_off(WORKER)?;
+    cluster.lab().power_on(WORKER)?;
+    shell(WORKER, EARLY_SERVICES)?;
+    cluster.join(WORKER, token.trim())?;
+    has_usual_mounts(WORKER).await?;
+    let look = "cd /var/lib; cat share/a.json kubelet/seccomp/a.json kubelet/device-plugins/early
+        grep -c ' /var/lib/kubelet/seccomp ' /proc/mounts";
+    let files = shell(WORKER, look)?;
+    ensure!(files == "profile\nprofile\nearly\n1\n", "{files}");
+    let reset = |folder: &str| {
+        let binary = kontiki_lab::cluster::product()?;
+        shell(WORKER, &format!("{} reset --yes --data-dir {folder}", binary.display()))
+    };
+    cluster.stop_service(WORKER, STEP_MAX).await?;
+    let refusal = reset("/var/lib/kontiki").unwrap_or_else(|error| format!("{error:#}"));
+    ensure!(refusal.contains("/var/lib/kubelet/seccomp; unmount it first"), "{refusal}");
+
     // The original stays, as it does until an administrator trusts the copy.
     cluster.lab().power_off(WORKER)?;
     cluster.lab().power_on(WORKER)?;
     shell(WORKER, "cp -a /var/lib/kontiki /var/lib/copy")?;
+    // Without a reboot, the original's folder is still mounted.
+    shell(WORKER, "mount --bind /var/lib/kontiki/kubelet/root-dir /var/lib/kubelet")?;
     cluster.add_flags(WORKER, &["--data-dir=/var/lib/copy"]);
     cluster.join(WORKER, token.trim())?;
     has_usual_mounts(WORKER).await?;
     let files = shell(WORKER, &format!("cd /var/lib/kubelet; cat {SCRATCH}/file config.json"))?;
     ensure!(files == "kept\n{}\n", "{files}");
+    shell(WORKER, "test /var/lib/kubelet -ef /var/lib/copy/kubelet/root-dir")?;
 
     // After a boot, the links of a data folder may lead to the pods of another kubelet.
     cluster.lab().power_off(WORKER)?;
     cluster.lab().power_on(WORKER)?;
-    let reset = |folder: &str| {
-        let binary = kontiki_lab::cluster::product()?;
-        shell(WORKER, &format!("{} reset --yes --data-dir {folder}", binary.display()))
-    };
     let foreign = format!("/var/lib/kubelet/pods/{}/data", "f".repeat(32));
     shell(WORKER, &format!("mount --mkdir -t tmpfs other {foreign}; touch {foreign}/rows"))?;
     reset("/var/lib/kontiki")?;
@@ -80,5 +101,9 @@ async fn run(cluster: &Cluster) -> Result<()> {
         find /var/lib/copy/kubelet ! -type d";
     let left = shell(WORKER, look)?;
     ensure!(left == "/var/lib/copy/kubelet/config.json\n", "{left}");
-    Ok(())
+
+    // The kept settings do not make the next installation an old node.
+    cluster.join(WORKER, token.trim())?;
+    has_usual_mounts(WORKER).await?;
+    shell(WORKER, "test -f /var/lib/kubelet/config.json").map(drop)
 }

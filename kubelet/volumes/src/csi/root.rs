@@ -53,7 +53,7 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 
 fn mount_or_link(data_dir: &Path, well_known: &Path, may_mount: bool) -> Result<(), Error> {
     let failed = |error: io::Error| Error::Link { path: well_known.to_owned(), source: error };
-    folder::unmount_deleted(well_known).map_err(failed)?;
+    folder::unmount_former(data_dir, well_known).map_err(failed)?;
     if folder::mount(data_dir, well_known, may_mount).map_err(failed)? {
         return Ok(());
     }

@@ -41,7 +41,7 @@ const DISKS: [&str; 10] = [
 const MOUNTED_IN: [&str; 5] =
     ["containerd/root", "containerd/state", "local-volumes", "plugins", "pods"];
 const CONTAINER_LOGS: &str = "/var/log/containers";
-const KUBELET_LINK: &str = "/var/lib/kubelet";
+pub(super) const KUBELET_LINK: &str = "/var/lib/kubelet";
 const LOGIND_SETTINGS: &str = "/run/systemd/logind.conf.d/zz-kontiki.conf";
 
 /// Unmounts volumes and deletes runtime state, logs and data. Returns notes about what was kept.

@@ -1,21 +1,26 @@
 //! A folder of the data directory that is mounted at the well-known path.
 //!
 //! The table of mounts then lists the volumes of pods where tools expect them, which a link cannot
-//! achieve. The folder has only what other programs look for, so scripts that clean up after other
-//! distributions do not reach images and local volumes. All files stay below the data directory,
-//! which has a link to each entry, so that its paths show the mounted volumes too.
+//! achieve. All files stay below the data directory, which has a link to each entry, so that its
+//! paths show the mounted volumes too.
+
+mod covered;
 
 use std::{
     ffi::OsString,
     fs, io,
-    os::unix::fs::{DirBuilderExt, MetadataExt, symlink},
+    os::unix::{
+        fs::{DirBuilderExt, MetadataExt, symlink},
+        net::UnixStream,
+    },
     path::{Path, PathBuf},
 };
 
 use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount};
 
+use self::covered::Covered;
 use super::is_same_file;
-use crate::filesystem::{is_mount_point, unmount_all};
+use crate::filesystem::{is_mount_point, mounts_below, unmount_all};
 
 /// The folder's name in the data directory.
 const NAME: &str = "root-dir";
@@ -26,6 +31,10 @@ const DIRECTORIES: [&str; 6] =
 const PROFILES: &str = "seccomp";
 /// The file of an administrator's credentials for registries.
 const CREDENTIALS: &str = "config.json";
+/// What an administrator may have put into the data directory of a new node.
+const SETTINGS: [&str; 2] = [PROFILES, CREDENTIALS];
+/// A file with a random text, by which a copy of the folder recognizes its original.
+const IDENTITY: &str = ".kontiki-id";
 
 /// Mounts the folder at `well_known`, if the node has one or `may_begin` one. Returns whether it is
 /// mounted. Otherwise its entries are in the data directory itself afterwards.
@@ -36,9 +45,11 @@ pub(super) fn mount(data_dir: &Path, well_known: &Path, may_begin: bool) -> io::
         return dissolve(data_dir, well_known).map(|()| false);
     }
     if !is_mounted(data_dir, well_known)
-        && let Err(error) = mount_on_unused(data_dir, well_known)
+        && let Err(error) = mount_on_unused(data_dir, well_known, has_folder)
     {
-        tracing::debug!("cannot mount {}: {error}", well_known.display());
+        if has_folder {
+            tracing::warn!("{} is no longer mounted by this node: {error}", well_known.display());
+        }
         return dissolve(data_dir, well_known).map(|()| false);
     }
     for name in DIRECTORIES {
@@ -50,9 +61,15 @@ pub(super) fn mount(data_dir: &Path, well_known: &Path, may_begin: bool) -> io::
     Ok(true)
 }
 
-/// Returns whether no kubelet has used the data directory, and no administrator has prepared it.
+/// Returns whether no kubelet has used the data directory, and its settings can move to the folder.
 pub fn is_new(data_dir: &Path) -> bool {
-    entries().all(|name| is_missing(&data_dir.join(name)))
+    let is_movable = |path: &Path| {
+        !path.is_symlink() && mounts_below(path).is_ok_and(|mounts| mounts.is_empty())
+    };
+    entries().all(|name| {
+        let path = data_dir.join(name);
+        is_missing(&path) || (SETTINGS.contains(&name) && is_movable(&path))
+    })
 }
 
 /// Returns the directory of the node's own pods. The link `pods` may lead to another kubelet's
@@ -62,14 +79,34 @@ pub fn pods(data_dir: &Path) -> PathBuf {
     if in_folder.exists() { in_folder } else { data_dir.join("pods") }
 }
 
-/// Unmounts the folder with all that is mounted in it, and moves its entries into the data
-/// directory. An interrupted call can be repeated.
+/// Fails if the folder is mounted, and has mounts that are not those of pods and plugins.
+pub fn check_unmountable(data_dir: &Path, well_known: &Path) -> io::Result<()> {
+    if is_mounted(data_dir, well_known) { check_only_own_mounts(well_known) } else { Ok(()) }
+}
+
+fn check_only_own_mounts(well_known: &Path) -> io::Result<()> {
+    let root = fs::canonicalize(well_known)?;
+    let is_own = |mount: &Path| {
+        let is_inside =
+            |name| mount.parent().is_some_and(|above| above.starts_with(root.join(name)));
+        mount == root || is_inside("pods") || is_inside("plugins")
+    };
+    let Some(foreign) = mounts_below(&root)?.into_iter().find(|mount| !is_own(&mount.path)) else {
+        return Ok(());
+    };
+    let path = foreign.path.display();
+    Err(io::Error::other(format!("Kontiki has not mounted {path}; unmount it first")))
+}
+
+/// Unmounts the folder with the volumes of its pods, and moves its entries into the data directory.
+/// An interrupted call can be repeated.
 pub fn dissolve(data_dir: &Path, well_known: &Path) -> io::Result<()> {
     let folder = data_dir.join(NAME);
     if is_missing(&folder) {
         return Ok(());
     }
     if is_mounted(data_dir, well_known) {
+        check_only_own_mounts(well_known)?;
         unmount_all(well_known)?;
         let _ = fs::remove_dir(well_known);
     }
@@ -77,6 +114,7 @@ pub fn dissolve(data_dir: &Path, well_known: &Path) -> io::Result<()> {
     unmount_all(&folder)?;
     // A reset would name an empty directory of profiles as the administrator's.
     let _ = fs::remove_dir(folder.join(PROFILES));
+    let _ = fs::remove_file(folder.join(IDENTITY));
     for name in entries().map(Into::into).chain(names(&folder)?) {
         let outside = data_dir.join(&name);
         if fs::read_link(&outside).is_ok_and(|target| target == well_known.join(&name)) {
@@ -95,46 +133,73 @@ fn is_mounted(data_dir: &Path, well_known: &Path) -> bool {
     !well_known.is_symlink() && is_same_file(&data_dir.join(NAME), well_known)
 }
 
-/// Unmounts the folder of a data directory that was deleted, as after a move to another disk.
-pub(super) fn unmount_deleted(well_known: &Path) -> io::Result<()> {
-    let is_deleted = well_known.symlink_metadata().is_ok_and(|found| found.nlink() == 0);
-    if is_deleted && is_mount_point(well_known)? { unmount_all(well_known) } else { Ok(()) }
+/// Unmounts the folder of a data directory that was deleted, or of which this one is a copy, as
+/// after a move to another disk.
+pub(super) fn unmount_former(data_dir: &Path, well_known: &Path) -> io::Result<()> {
+    if !is_mount_point(well_known)? || is_mounted(data_dir, well_known) {
+        return Ok(());
+    }
+    let identity = |folder: &Path| fs::read(folder.join(IDENTITY)).ok();
+    let is_original =
+        identity(well_known).is_some_and(|found| identity(&data_dir.join(NAME)) == Some(found));
+    let is_deleted = well_known.symlink_metadata()?.nlink() == 0;
+    let is_former = is_deleted || (is_original && !has_running_kubelet(well_known));
+    if is_former && check_only_own_mounts(well_known).is_ok() {
+        unmount_all(well_known)?;
+    }
+    Ok(())
 }
 
-fn mount_on_unused(data_dir: &Path, well_known: &Path) -> io::Result<()> {
+fn has_running_kubelet(well_known: &Path) -> bool {
+    UnixStream::connect(well_known.join("device-plugins/kubelet.sock")).is_ok()
+}
+
+/// Returns whether another kubelet seems to use the path. A node that has mounted its folder there
+/// before gives way only to clear signs.
+fn is_in_use(well_known: &Path, has_folder: bool) -> io::Result<bool> {
     if well_known.is_symlink() || is_mount_point(well_known)? {
-        return Err(io::ErrorKind::AlreadyExists.into());
+        return Ok(true);
     }
     fs::create_dir_all(well_known)?;
-    let found = names(well_known)?;
-    if found.iter().any(|name| name != PROFILES && name != CREDENTIALS) {
-        return Err(io::ErrorKind::DirectoryNotEmpty.into());
+    let has_entries = |path: &Path| names(path).is_ok_and(|names| !names.is_empty());
+    if has_folder {
+        let pods = well_known.join("pods");
+        return Ok(
+            has_running_kubelet(well_known) || (has_entries(&pods) && !is_mount_point(&pods)?)
+        );
     }
-    let folder = data_dir.join(NAME);
-    fs::create_dir_all(data_dir)?;
-    // The volumes of pods have secrets, with whatever modes their owners chose.
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-    // Tools that set a host up write these settings before the kubelet starts.
-    found.iter().try_for_each(|name| move_files(&well_known.join(name), &folder.join(name)))?;
-    bind(&folder, well_known)
+    let is_unknown = |name: &OsString| {
+        let path = well_known.join(name);
+        !SETTINGS.iter().any(|setting| name == setting) && (!path.is_dir() || has_entries(&path))
+    };
+    Ok(names(well_known)?.iter().any(is_unknown))
 }
 
-/// Moves a file or a tree, also to another disk. Files of the same name are replaced.
-fn move_files(from: &Path, to: &Path) -> io::Result<()> {
-    let kind = from.symlink_metadata()?.file_type();
-    if kind.is_dir() {
-        fs::create_dir_all(to)?;
-        names(from)?.iter().try_for_each(|name| move_files(&from.join(name), &to.join(name)))?;
-        return fs::remove_dir(from);
+fn mount_on_unused(data_dir: &Path, well_known: &Path, has_folder: bool) -> io::Result<()> {
+    if is_in_use(well_known, has_folder)? {
+        return Err(io::Error::other("another kubelet seems to use it"));
     }
-    let _ = fs::remove_file(to);
-    if kind.is_symlink() {
-        symlink(fs::read_link(from)?, to)?;
-    } else {
-        fs::copy(from, to)?;
-        fs::File::open(to)?.sync_all()?;
+    let folder = data_dir.join(NAME);
+    if !has_folder {
+        begin(data_dir, &folder)?;
     }
-    fs::remove_file(from)
+    let covered = Covered::open(well_known)?;
+    bind(&folder, well_known)?;
+    if let Err(error) = covered.bring_to_top() {
+        tracing::warn!("the mount at {} hides some earlier files: {error}", well_known.display());
+    }
+    Ok(())
+}
+
+/// Makes the folder of a new node, with the settings that its data directory has.
+fn begin(data_dir: &Path, folder: &Path) -> io::Result<()> {
+    fs::create_dir_all(data_dir)?;
+    // The volumes of pods have secrets, with whatever modes their owners chose.
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    let identity = fs::read("/proc/sys/kernel/random/uuid")?;
+    kontiki_base::fs::write_atomic(&folder.join(IDENTITY), identity, 0o600)?;
+    let mut found = SETTINGS.into_iter().filter(|name| !is_missing(&data_dir.join(name)));
+    found.try_for_each(|name| fs::rename(data_dir.join(name), folder.join(name)))
 }
 
 fn names(directory: &Path) -> io::Result<Vec<OsString>> {
