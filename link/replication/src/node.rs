@@ -1,0 +1,156 @@
+//! What a node does next for its copy.
+//!
+//! Both functions need a record that is at least as new as the start of the read, and a device that
+//! was observed after it. One loop on each node takes the steps of [`next_step`], one at a time.
+
+use crate::{Access, Connection, Device, Disk, Hold, Record, Request, Side, Standby};
+
+/// An operation on the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Makes the device and attaches the image, without a connection.
+    Attach,
+    /// Waits for the peer. If the histories have parted, the copy that `discards` gives its own up.
+    Connect { discards: bool },
+    /// Disconnects by force. Otherwise the peer would mark the standby as outdated.
+    Disconnect,
+    /// Makes the copy the primary. Without a connection, the kernel may ask the handler first.
+    Promote,
+    /// Makes the copy a secondary. If it holds writes, it disconnects and lets them go, and they
+    /// look successful.
+    Demote,
+    /// Disconnects, lets the stalled accesses fail, and removes the device. Killed processes that
+    /// wait for the disk can then end.
+    Remove,
+    /// Lets pods use the device.
+    Open,
+    /// Lets no further pod use the device, and sends SIGKILL to every process that does.
+    Close,
+}
+
+/// A write to the record, an action, or both. The action follows only a successful write, which
+/// also voids all writes that are still on their way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Step {
+    pub write: Option<Record>,
+    pub action: Option<Action>,
+}
+
+impl Step {
+    pub(crate) fn write(record: Record) -> Step {
+        Step { write: Some(record), action: None }
+    }
+
+    pub(crate) fn act(action: Action) -> Step {
+        Step { write: None, action: Some(action) }
+    }
+
+    fn then(self, action: Action) -> Step {
+        Step { action: Some(action), ..self }
+    }
+}
+
+/// Decides for the handler that the kernel calls when a primary has no peer. Returns the record
+/// that must be written before the kernel may go on, or `None` if this copy must not go on.
+pub fn go_on_alone(record: &Record, side: Side, device: &Device) -> Option<Record> {
+    // The standby disconnects in order to take over from a stalled writer, which must let it.
+    let is_yielding = device.is_stalled && record.request == Some(Request::Takeover);
+    (record.is_writer(side) && !is_yielding).then(|| record.with_standby(Standby::NotReady))
+}
+
+/// Returns the next step of the node that has the copy `side`, if there is anything to do.
+pub fn next_step(record: &Record, side: Side, device: &Device) -> Option<Step> {
+    if device.is_stalled {
+        return step_of_stalled(record, side, device);
+    }
+    if device.is_primary && (record.is_standby(side) || device.hold == Some(Hold::Refused)) {
+        return Some(close_before(Action::Demote, device));
+    }
+    if device.hold.is_some() {
+        return None;
+    }
+    if device.disk == Disk::Detached {
+        return Some(Step::act(Action::Attach));
+    }
+    if record.is_writer(side) && !device.is_primary {
+        return step_of_secondary_writer(record, device);
+    }
+    let step = if record.is_writer(side) {
+        step_of_primary_writer(record, device)
+    } else {
+        follow_takeover(record, side, device)
+    };
+    step.or_else(|| confirm(record, side, device)).or_else(|| connect(record, side, device))
+}
+
+fn close_before(action: Action, device: &Device) -> Step {
+    Step::act(if device.access == Access::Closed { action } else { Action::Close })
+}
+
+/// A stalled copy gives the volume away if it can, and otherwise waits for its disk.
+fn step_of_stalled(record: &Record, side: Side, device: &Device) -> Option<Step> {
+    if record.is_writer(side) {
+        return record.with_request(Request::Takeover).map(Step::write);
+    }
+    (device.is_primary && record.is_standby(side)).then(|| close_before(Action::Remove, device))
+}
+
+/// The writer does not connect before it is the primary, which DRBD never overwrites.
+fn step_of_secondary_writer(record: &Record, device: &Device) -> Option<Step> {
+    match record.request {
+        Some(Request::Handover) => record.with_request(Request::Takeover).map(Step::write),
+        Some(Request::Takeover) if !device.has_waited => None,
+        Some(Request::Takeover) | None => Some(Step::act(Action::Promote)),
+    }
+}
+
+fn step_of_primary_writer(record: &Record, device: &Device) -> Option<Step> {
+    let is_in_sync = device.peer_in_sync().is_some();
+    if record.request == Some(Request::Handover) && is_in_sync && device.access != Access::InUse {
+        return Some(close_before(Action::Demote, device));
+    }
+    // A promotion skips the handler if the metadata says that the peer is behind.
+    let standby = if is_in_sync { record.standby } else { Standby::NotReady };
+    let open = Step::write(record.with_standby(standby)).then(Action::Open);
+    (device.access == Access::Closed).then_some(open)
+}
+
+fn follow_takeover(record: &Record, side: Side, device: &Device) -> Option<Step> {
+    if record.request != Some(Request::Takeover) || device.disk == Disk::Behind {
+        return None;
+    }
+    // Until this copy is the primary, the loser could overwrite it.
+    if !device.stands_alone() {
+        return Some(Step::act(Action::Disconnect));
+    }
+    Some(Step::write(Record { writer: side, ..record.with_standby(Standby::NotReady) }))
+}
+
+/// Makes the standby ready, and finds the writer after a restore. Both copies must see the
+/// connection, because a kernel believes in it for seconds after its peer has left.
+fn confirm(record: &Record, side: Side, device: &Device) -> Option<Step> {
+    let peer = device.peer_in_sync().filter(|_| record.standby != Standby::Ready)?;
+    let is_writer = if record.is_restored {
+        device.is_primary || (record.writer == side && !peer.is_primary)
+    } else {
+        record.writer == side
+    };
+    if is_writer {
+        let ready =
+            Record { writer: side, standby: Standby::Ready, request: None, is_restored: false };
+        return (record.standby == Standby::ConfirmedBy(side.other()))
+            .then_some(Step::write(ready));
+    }
+    let confirmed = record.with_standby(Standby::ConfirmedBy(side));
+    (confirmed != *record).then_some(Step::write(confirmed))
+}
+
+/// A held primary that meets a rebooted peer goes on alone without its handler. So a standby keeps
+/// away while it is ready, and otherwise takes its confirmation back first.
+fn connect(record: &Record, side: Side, device: &Device) -> Option<Step> {
+    let discards = record.is_standby(side);
+    let keeps_away = discards && record.standby == Standby::Ready;
+    let step =
+        Step::write(record.with_standby(Standby::NotReady)).then(Action::Connect { discards });
+    (device.connection == Connection::StandAlone && !keeps_away).then_some(step)
+}
