@@ -1,7 +1,8 @@
-//! The steps, in their order. All but the last need `install`, and most need `application`.
+//! The steps, in their order. All but the last two need `install`, and most need `application`.
 
 mod application;
 mod containerd;
+mod drbd;
 mod fencing;
 mod installation;
 mod isolation;
@@ -29,8 +30,9 @@ pub(crate) const STEPS: &[Step] = &[
     ("upgrade", restarts::upgrade),
     ("containerd", containerd::outside),
     ("removal", installation::remove),
-    // This step comes last, because NFS leaves traces in the guests.
+    // These steps come last, because NFS and DRBD leave traces in the guests.
     ("fencing", fencing::check),
+    ("drbd", drbd::check),
 ];
 
 /// Runs the chosen steps, or all, until one fails.

@@ -1,0 +1,99 @@
+# shellcheck shell=sh disable=SC2154
+# Functions for one DRBD device with the settings of the design. $here and $there are the addresses.
+PATH=$PATH:/usr/lib/drbd
+work=/run/drbd-test
+mkdir -p $work
+cd $work || exit
+
+# The image is sparse and has a small file system of its own, so that its disk can be full.
+prepare() {
+    cat > /srv/handler <<HANDLER
+#!/bin/sh
+[ "\$1" = fence-peer ] || exit 0
+echo "\$1" >> $work/calls
+read -r answer < $work/answer
+exit "\$answer"
+HANDLER
+    chmod +x /srv/handler
+    modprobe -a dm-raid raid1 dm-multipath dm-round-robin
+    modprobe drbd usermode_helper=/srv/handler
+    mkdir disk
+    mount -t tmpfs -o size=9M disk disk
+    truncate -s 8M disk/image metadata
+    losetup /dev/loop70 disk/image
+    losetup /dev/loop71 metadata
+    dmsetup create mirror --table "$(mirror)"
+    dmsetup create held --table "0 16384 multipath 3 queue_if_no_path queue_mode bio 0 1 1 round-robin 0 1 0 /dev/mapper/mirror"
+}
+
+# A mirror with one leg turns every error into EIO, which is the kind that multipath holds.
+mirror() { echo '0 16384 raid raid1 2 0 nosync 2 - /dev/loop70 - -'; }
+
+fill_disk() {
+    fallocate --punch-hole --length 8M disk/image
+    dd if=/dev/zero of=disk/ballast bs=1M 2> /dev/null || :
+}
+
+mend_disk() {
+    rm -f disk/ballast
+    dmsetup load mirror --table "$(mirror)"
+    dmsetup resume --nolockfs mirror
+    dmsetup message held 0 reinstate_path /dev/mapper/mirror
+    dmsetup message held 0 queue_if_no_path
+}
+
+let_errors_pass() { dmsetup message held 0 fail_if_no_path; }
+drbd() { drbdsetup-84 "$@"; }
+metadata() { drbdmeta --force 0 v08 /dev/loop71 flex-external "$@" > metadata.log 2>&1; }
+
+# connect [FLAG]...
+connect() {
+    drbd connect test "$here:7789" "$there:7789" --protocol=C --cram-hmac-alg=sha256 \
+        --shared-secret=secret --connect-int=1 --ping-int=4 --ping-timeout=10 --timeout=25 --ko-count=2 "$@"
+}
+
+disconnect() { drbd disconnect "$here:7789" "$there:7789" --force; }
+
+up() {
+    drbd new-resource test
+    drbd new-minor test 0 0
+    metadata apply-al
+    drbd attach 0 /dev/mapper/held /dev/loop71 flexible --fencing=resource-and-stonith --on-io-error=detach
+}
+
+down() {
+    [ -e /dev/drbd0 ] || return 0
+    case $(drbd cstate 0) in StandAlone | Unconfigured) ;; *) disconnect ;; esac
+    drbd resume-io 0
+    until drbd secondary 0; do sleep 1; done
+    drbd down test
+}
+
+# Makes a new device whose handler refuses.
+renew() {
+    tool nft flush ruleset
+    rm -f acknowledged
+    : > calls
+    echo 1 > answer
+    fallocate --punch-hole --length 8M disk/image
+    metadata create-md
+    up
+    connect
+}
+
+# Drops the packets of the connection, which DRBD notices only after seconds.
+drop_packets() {
+    tool nft "table ip test { chain in { type filter hook input priority 0; ip saddr $there drop; }; }"
+}
+
+# Begins a write in the background.
+write() {
+    rm -f acknowledged
+    (dd if=/dev/urandom of=/dev/drbd0 bs=4096 count=1 oflag=direct && touch acknowledged) > write.log 2>&1 &
+}
+
+# Prints connection, role, disks, and whether the last write has succeeded.
+state() {
+    echo "$(drbd cstate 0) $(drbd role 0) $(drbd dstate 0)"
+    [ ! -e acknowledged ] || echo acknowledged
+}
