@@ -184,6 +184,11 @@ async fn data_of_a_local_volume_survives_container_pod_agent_and_reboot() {
     // The file exists and is empty. A missing file would return an error message.
     assert_eq!(node.http(&ip, "/config").await, "");
 
+    // Through the page cache, some kernels lose the write with which the node's disk becomes full.
+    let image = format!("{}.img", path.display());
+    let is_direct = host("losetup", &["--noheadings", "--output=DIO", "--associated", &image]);
+    assert_eq!(is_direct.trim(), "1");
+
     // The container ends, then the agent: the same volume is there again.
     node.http(&ip, "/exit/3").await;
     api.wait("the container to restart", |api| ready(api, &first).filter(|pod| restarts(pod) == 1))
@@ -196,7 +201,6 @@ async fn data_of_a_local_volume_survives_container_pod_agent_and_reboot() {
     // As after a reboot, only the image is left, so it can be copied and replaced.
     node.stop_agent().await;
     assert!(!path.exists());
-    let image = format!("{}.img", path.display());
     node.eventually("the loop device to be free", async || {
         host("losetup", &["--associated", &image]).is_empty()
     })

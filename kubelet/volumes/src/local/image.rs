@@ -86,7 +86,14 @@ impl Image {
         let arguments = ["--find", "--show", "--nooverlap"].map(OsString::from);
         let arguments = [&arguments[..], &[self.file.clone().into()]].concat();
         let output = program::run("losetup", &arguments, LIMIT).await?;
-        Ok(PathBuf::from(output.trim()))
+        let device = PathBuf::from(output.trim());
+        // Through the page cache, Linux 6.12 reports a write as successful of which a full disk has
+        // taken only a part. This is a second command, because some disks refuse direct I/O.
+        let arguments = ["--direct-io=on".into(), device.clone().into_os_string()];
+        if let Err(error) = program::run("losetup", &arguments, LIMIT).await {
+            tracing::info!("{} is written without direct I/O: {error}", self.file.display());
+        }
+        Ok(device)
     }
 
     async fn is_mounted(&self, mount_point: &Path) -> Result<bool, Error> {
