@@ -35,7 +35,8 @@ pub enum Connection {
 pub enum Hold {
     /// The handler for a lost peer is still asking the store.
     Asking,
-    /// The handler was refused or killed.
+    /// The handler has refused, or none has run for seconds. The kernel holds writes a moment
+    /// before it starts one.
     Refused,
 }
 

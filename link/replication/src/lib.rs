@@ -2,7 +2,7 @@
 //!
 //! DRBD keeps two copies equal, and one [`Record`] in the store arbitrates between them. This crate
 //! has the decisions, without I/O: a node reads the record, looks at its [`Device`], and asks
-//! [`next_step`] or [`go_on_alone`] what to do. `docs/dev/architecture/replication.md` has the
+//! [`next_step`] or [`answer_handler`] what to do. `docs/dev/architecture/replication.md` has the
 //! protocol, and says why each rule is needed.
 
 mod device;
@@ -12,5 +12,5 @@ mod record;
 mod sim;
 
 pub use device::{Access, Connection, Device, Disk, Hold, Peer};
-pub use node::{Action, Step, go_on_alone, next_step};
+pub use node::{Action, Answer, Step, answer_handler, next_step};
 pub use record::{Record, Request, Side, Standby};

@@ -2,6 +2,8 @@
 //!
 //! Both functions need a record that is at least as new as the start of the read, and a device that
 //! was observed after it. One loop on each node takes the steps of [`next_step`], one at a time.
+//! It does not wait for an action while the disk is stalled, because the steps of a stalled copy
+//! need no disk.
 
 use crate::{Access, Connection, Device, Disk, Hold, Record, Request, Side, Standby};
 
@@ -19,8 +21,8 @@ pub enum Action {
     /// Makes the copy a secondary. If it holds writes, it disconnects and lets them go, and they
     /// look successful.
     Demote,
-    /// Disconnects, lets the stalled accesses fail, and removes the device. Killed processes that
-    /// wait for the disk can then end.
+    /// Lets the stalled accesses fail, and removes the device. Killed processes that wait for the
+    /// disk can then end. Only a loser does this, whom no peer accepts as long as it is a primary.
     Remove,
     /// Lets pods use the device.
     Open,
@@ -50,18 +52,33 @@ impl Step {
     }
 }
 
-/// Decides for the handler that the kernel calls when a primary has no peer. Returns the record
-/// that must be written before the kernel may go on, or `None` if this copy must not go on.
-pub fn go_on_alone(record: &Record, side: Side, device: &Device) -> Option<Record> {
-    // The standby disconnects in order to take over from a stalled writer, which must let it.
-    let is_yielding = device.is_stalled && record.request == Some(Request::Takeover);
-    (record.is_writer(side) && !is_yielding).then(|| record.with_standby(Standby::NotReady))
+/// What the handler does that the kernel calls when a primary has no peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// Lets the kernel go on alone once this record is written.
+    GoOnAfter(Record),
+    AskAgain,
+    Refuse,
+}
+
+/// Decides whether the copy `side` may go on without its peer.
+pub fn answer_handler(record: &Record, side: Side, device: &Device) -> Answer {
+    if !record.is_writer(side) {
+        return Answer::Refuse;
+    }
+    // A stalled writer could complete nothing, and would only keep the standby from taking over.
+    if device.is_stalled && record.standby == Standby::Ready {
+        return if device.is_primary { Answer::AskAgain } else { Answer::Refuse };
+    }
+    Answer::GoOnAfter(record.with_standby(Standby::NotReady))
 }
 
 /// Returns the next step of the node that has the copy `side`, if there is anything to do.
 pub fn next_step(record: &Record, side: Side, device: &Device) -> Option<Step> {
-    if device.is_stalled {
-        return step_of_stalled(record, side, device);
+    // DRBD never makes the writer's copy inconsistent, so somebody has replaced its files.
+    let has_lost_data = record.is_writer(side) && device.disk == Disk::Behind;
+    if device.is_stalled || has_lost_data {
+        return step_without_disk(record, side, device);
     }
     if device.is_primary && (record.is_standby(side) || device.hold == Some(Hold::Refused)) {
         return Some(close_before(Action::Demote, device));
@@ -87,10 +104,11 @@ fn close_before(action: Action, device: &Device) -> Step {
     Step::act(if device.access == Access::Closed { action } else { Action::Close })
 }
 
-/// A stalled copy gives the volume away if it can, and otherwise waits for its disk.
-fn step_of_stalled(record: &Record, side: Side, device: &Device) -> Option<Step> {
+/// A copy that cannot use its disk gives the volume away if it can, and otherwise waits.
+fn step_without_disk(record: &Record, side: Side, device: &Device) -> Option<Step> {
     if record.is_writer(side) {
-        return record.with_request(Request::Takeover).map(Step::write);
+        let offer = record.with_request(Request::Takeover).map(Step::write);
+        return offer.or_else(|| confirm(record, side, device));
     }
     (device.is_primary && record.is_standby(side)).then(|| close_before(Action::Remove, device))
 }
@@ -109,7 +127,7 @@ fn step_of_primary_writer(record: &Record, device: &Device) -> Option<Step> {
     if record.request == Some(Request::Handover) && is_in_sync && device.access != Access::InUse {
         return Some(close_before(Action::Demote, device));
     }
-    // A promotion skips the handler if the metadata says that the peer is behind.
+    // A primary can be alone without its handler's write, as after an interrupted demotion.
     let standby = if is_in_sync { record.standby } else { Standby::NotReady };
     let open = Step::write(record.with_standby(standby)).then(Action::Open);
     (device.access == Access::Closed).then_some(open)

@@ -15,7 +15,7 @@ use self::{
     faults::Fault,
     world::{Violation, World},
 };
-use crate::{Record, Request, Side, Standby};
+use crate::{Disk, Record, Request, Side, Standby};
 
 /// A simulated time in tenths of a second.
 type Ticks = u32;
@@ -29,6 +29,7 @@ enum Bug {
     ConnectsAfterBoot,
     ConnectsAfterRead,
     ObservesBeforeRead,
+    OpensAfterRead,
     PassesDiskErrors,
     TakesOverWhileConnected,
     ThawsLivingPod,
@@ -64,7 +65,7 @@ fn no_acknowledged_write_is_lost_and_the_volume_heals_after_random_faults() {
 
 /// Returns the broken rules, each with the kinds of faults that bring it to light.
 fn bugs() -> Vec<(Bug, Vec<Fault>)> {
-    use Fault::{AgentPaused, FullDisk, Link, PowerCut, Reset, Restore};
+    use Fault::{AgentPaused, FullDisk, HandlerKilled, Link, PowerCut, Reset, Restore};
     use Side::{First, Second};
     let takeover = Fault::Asked(Request::Takeover);
     vec![
@@ -72,6 +73,7 @@ fn bugs() -> Vec<(Bug, Vec<Fault>)> {
         (Bug::ConnectsAfterBoot, vec![PowerCut(Second)]),
         (Bug::ConnectsAfterRead, vec![Link, PowerCut(Second), AgentPaused(First)]),
         (Bug::ObservesBeforeRead, vec![Link, Reset(First), AgentPaused(First)]),
+        (Bug::OpensAfterRead, vec![Link, HandlerKilled(First)]),
         (Bug::PassesDiskErrors, vec![FullDisk(Second)]),
         (Bug::TakesOverWhileConnected, vec![Link, AgentPaused(Second), takeover]),
         (Bug::ThawsLivingPod, vec![Link, takeover]),
@@ -125,6 +127,38 @@ fn pod_writes_on_the_other_node_within_30_seconds_after_its_own_is_lost() {
     ] {
         assert_recovery(fault(Side::First), 30 * SECOND, Side::Second);
     }
+}
+
+#[test]
+fn writer_whose_disk_fails_for_good_gives_the_volume_away_despite_a_second_fault() {
+    use Side::First;
+    let cases: [&[(Fault, Ticks)]; 4] = [
+        &[(Fault::Reset(First), 0)],
+        &[(Fault::Link, 6 * SECOND), (Fault::AgentPaused(First), 10 * SECOND)],
+        &[(Fault::PowerCutOfBoth, SECOND)],
+        &[(Fault::PodEnds(First), Ticks::MAX), (Fault::Asked(Request::Handover), 0)],
+    ];
+    for faults in cases {
+        let mut world = World::new(0, None);
+        world.run_calmly(5 * SECOND).unwrap();
+        world.inject(Fault::Disk(First), Ticks::MAX);
+        faults.iter().for_each(|(fault, lasts)| world.inject(*fault, *lasts));
+        world.run_calmly(40 * SECOND).unwrap();
+        assert!(world.history.current_pause(world.now) < SECOND, "{faults:?}");
+    }
+}
+
+#[test]
+fn writer_whose_metadata_is_new_gives_the_volume_away() {
+    let mut world = World::new(0, None);
+    world.run_calmly(5 * SECOND).unwrap();
+    world.inject(Fault::PowerCutOfBoth, SECOND);
+    let kernel = &mut world.node(Side::First).kernel;
+    kernel.image.is_inconsistent = true;
+    kernel.attach();
+    assert_eq!(kernel.disk, Disk::Behind);
+    let step = crate::next_step(&world.store.record, Side::First, &world.observe(Side::First));
+    assert_eq!(step.unwrap().write.unwrap().request, Some(Request::Takeover));
 }
 
 #[test]

@@ -36,7 +36,7 @@ layer tools iproute2 nftables busybox-static
 layer firewalld firewalld
 layer containerd containerd runc
 layer nfs nfs-kernel-server
-layer drbd drbd-utils dmsetup
+layer drbd drbd-utils dmsetup e2fsprogs
 
 # The kernel is only unpacked: Debian's initrd takes minutes to make, and more to run.
 kernel=$(chroot root apt-cache depends linux-image-amd64 | sed -n 's/.*Depends: linux-image-//p')

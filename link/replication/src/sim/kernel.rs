@@ -2,7 +2,7 @@
 //! are synchronous and whose errors are held.
 
 use super::history::Contents;
-use crate::Disk;
+use crate::{Action, Disk};
 
 /// DRBD's identifier of a history of writes. A copy takes a new one before it writes alone.
 pub(super) type Uuid = u64;
@@ -50,6 +50,8 @@ pub(super) struct Kernel {
     pub(super) queued: Option<Contents>,
     /// Whether an access has met a failing disk. DRBD then waits, whatever it was doing.
     pub(super) is_stalled: bool,
+    /// An action that waits for the disk.
+    pub(super) blocked: Option<Action>,
     pub(super) is_primary: bool,
     pub(super) is_held: bool,
     /// Whether the kernel has a connection or tries to get one.
@@ -75,6 +77,7 @@ impl Kernel {
             disk: Disk::Detached,
             queued: None,
             is_stalled: false,
+            blocked: None,
             is_primary: false,
             is_held: false,
             wants_peer: false,

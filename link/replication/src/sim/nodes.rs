@@ -106,6 +106,7 @@ impl World {
         let needs_disk = !matches!(action, Action::Remove | Action::Open | Action::Close);
         if needs_disk && self.now < node.disk_fails_until {
             kernel.is_stalled = true;
+            kernel.blocked.get_or_insert(action);
             return;
         }
         match action {
@@ -120,7 +121,8 @@ impl World {
             Action::Demote if kernel.is_held => {
                 kernel.disconnect();
                 kernel.resume(fresh);
-                kernel.is_primary = false;
+                // The second half of the action fails while something still has the device open.
+                kernel.is_primary = self.rng.random_bool(self.lateness);
                 kernel.wants_handler = false;
             }
             // A device cannot be closed while a write is pending.
@@ -272,6 +274,9 @@ impl World {
         if can_write {
             kernel.image.contents = kernel.queued.take().unwrap_or(kernel.image.contents);
             kernel.is_stalled = false;
+            if let Some(action) = kernel.blocked.take() {
+                self.act(side, action);
+            }
         } else if passes_errors {
             kernel.queued = None;
         } else {

@@ -2,7 +2,8 @@
 
 use super::{Bug, SECOND, Ticks, world::World};
 use crate::{
-    Action, Connection, Device, Disk, Record, Request, Side, Standby, Step, go_on_alone, next_step,
+    Action, Answer, Connection, Device, Disk, Record, Request, Side, Standby, Step, answer_handler,
+    next_step,
 };
 
 /// The time after which the leader judges a silent node lost.
@@ -131,9 +132,19 @@ impl World {
             }
             Phase::Read { .. } => again,
             Phase::Decide { version, record, observed } => {
-                let Some(step) = self.decide(role, &record, observed) else {
-                    return (!matches!(role, Role::Handler { .. })).then_some(again);
+                let device = observed.or_else(|| role.side().map(|side| self.observe(side)));
+                let step = match (role, device) {
+                    (Role::Handler { side, .. }, Some(device)) => {
+                        match answer_handler(&record, side, &device) {
+                            Answer::GoOnAfter(record) => Some(Step::write(record)),
+                            Answer::AskAgain => None,
+                            Answer::Refuse => return None,
+                        }
+                    }
+                    (Role::Agent(side), Some(device)) => self.step_of_agent(record, side, device),
+                    _ => self.step_of_leader(&record),
                 };
+                let Some(step) = step else { return Some(again) };
                 let Some(record) = step.write else { return Some(Phase::Act(step.action)) };
                 let id = self.fresh_number();
                 if self.reaches_store(role.side()) {
@@ -160,18 +171,15 @@ impl World {
         })
     }
 
-    fn decide(&mut self, role: Role, record: &Record, observed: Option<Device>) -> Option<Step> {
-        let Some(side) = role.side() else {
-            let is_lost = self.now - self.node(record.writer).heard_at >= VERDICT;
-            let request = if is_lost { Request::Takeover } else { self.wish.take()? };
-            return record.with_request(request).map(Step::write);
-        };
-        let device = observed.unwrap_or_else(|| self.observe(side));
-        let (believed, device) = mislead(self.bug, *record, side, device);
-        if matches!(role, Role::Handler { .. }) {
-            return go_on_alone(&believed, side, &device).map(Step::write);
-        }
-        falsify(self.bug, &device, next_step(&believed, side, &device))
+    fn step_of_leader(&mut self, record: &Record) -> Option<Step> {
+        let is_lost = self.now - self.node(record.writer).heard_at >= VERDICT;
+        let request = if is_lost { Request::Takeover } else { self.wish.take()? };
+        record.with_request(request).map(Step::write)
+    }
+
+    fn step_of_agent(&self, record: Record, side: Side, device: Device) -> Option<Step> {
+        let (record, device) = mislead(self.bug, record, side, device);
+        falsify(self.bug, &device, next_step(&record, side, &device))
     }
 }
 
@@ -207,6 +215,7 @@ fn falsify(bug: Option<Bug>, device: &Device, step: Option<Step>) -> Option<Step
         (Some(Bug::ConnectsAfterRead), Some(Some(action @ Action::Connect { .. }))) => {
             Some(Step::act(action))
         }
+        (Some(Bug::OpensAfterRead), Some(Some(Action::Open))) => Some(Step::act(Action::Open)),
         (Some(Bug::ThawsLivingPod), Some(Some(Action::Close))) if device.hold.is_some() => {
             Some(Step::act(Action::Demote))
         }

@@ -39,7 +39,7 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
         guest.start(&cluster.image)?;
         guest.add_layer("drbd")?;
         guest.run(&format!("cat > /srv/drbd.sh <<'END'\n{FUNCTIONS}END"))?;
-        pair.run(guest, "[ -e /dev/mapper/held ] || prepare")?;
+        pair.run(guest, "[ -e /dev/mapper/image ] || prepare")?;
     }
     for (name, case) in CASES {
         pair.renew().and_then(|()| case(&pair)).context(name)?;
@@ -107,14 +107,13 @@ fn stalled_writer(pair: &Pair<'_>) -> Result<()> {
     pair.run(WRITER, "mend_disk")?;
     pair.wait_until_equal(WRITER)?;
 
-    pair.expect(WRITER, "fill_disk; write; sleep 2; state", IN_SYNC)?;
+    pair.expect(WRITER, "fill_disk; write; sleep 2; stall_metadata; state", IN_SYNC)?;
     pair.after(
         STANDBY,
         &format!("disconnect; {FENCED}; drbd primary 0; write"),
         "StandAlone Primary/Unknown UpToDate/Outdated acknowledged",
     )?;
-    pair.after(WRITER, ":", HELD)?;
-    pair.run(WRITER, "disconnect; let_errors_pass; down; mend_disk; up")?;
+    pair.run(WRITER, "[ ! -e acknowledged ]; let_errors_pass; down; mend_disk; up")?;
     pair.rejoin_loser()
 }
 

@@ -18,33 +18,51 @@ HANDLER
     modprobe -a dm-raid raid1 dm-multipath dm-round-robin
     modprobe drbd usermode_helper=/srv/handler
     mkdir disk
-    mount -t tmpfs -o size=9M disk disk
-    truncate -s 8M disk/image metadata
-    losetup /dev/loop70 disk/image
-    losetup /dev/loop71 metadata
-    dmsetup create mirror --table "$(mirror)"
-    dmsetup create held --table "0 16384 multipath 3 queue_if_no_path queue_mode bio 0 1 1 round-robin 0 1 0 /dev/mapper/mirror"
+    truncate -s 24M disk.raw
+    mkfs.ext4 -q -b 4096 -m 0 disk.raw
+    mount -o loop disk.raw disk
+    truncate -s 8M disk/image
+    fallocate --length 8M disk/metadata
+    chattr +S disk/image disk/metadata
+    hold image /dev/loop70
+    hold metadata /dev/loop71
+}
+
+# hold FILE LOOP_DEVICE: makes /dev/mapper/FILE, which holds the file's errors.
+hold() {
+    losetup --direct-io=on "$2" "disk/$1"
+    dmsetup create "$1-mirror" --table "$(mirror "$2")"
+    path="round-robin 0 1 0 /dev/mapper/$1-mirror"
+    dmsetup create "$1" --table "0 16384 multipath 3 queue_if_no_path queue_mode bio 0 1 1 $path"
 }
 
 # A mirror with one leg turns every error into EIO, which is the kind that multipath holds.
-mirror() { echo '0 16384 raid raid1 2 0 nosync 2 - /dev/loop70 - -'; }
+mirror() { echo "0 16384 raid raid1 2 0 nosync 2 - $1 - -"; }
 
+# Leaves room for a part of a write.
 fill_disk() {
     fallocate --punch-hole --length 8M disk/image
-    dd if=/dev/zero of=disk/ballast bs=1M 2> /dev/null || :
+    dd if=/dev/zero of=disk/ballast bs=4096 2> /dev/null || :
+    truncate -s -100K disk/ballast
+    sync -f disk
 }
+
+stall_metadata() { dmsetup message metadata 0 fail_path /dev/mapper/metadata-mirror; }
 
 mend_disk() {
     rm -f disk/ballast
-    dmsetup load mirror --table "$(mirror)"
-    dmsetup resume --nolockfs mirror
-    dmsetup message held 0 reinstate_path /dev/mapper/mirror
-    dmsetup message held 0 queue_if_no_path
+    sync -f disk
+    dmsetup load image-mirror --table "$(mirror /dev/loop70)"
+    dmsetup resume --nolockfs image-mirror
+    for file in image metadata; do
+        dmsetup message $file 0 reinstate_path /dev/mapper/$file-mirror
+        dmsetup message $file 0 queue_if_no_path
+    done
 }
 
-let_errors_pass() { dmsetup message held 0 fail_if_no_path; }
+let_errors_pass() { for file in image metadata; do dmsetup message $file 0 fail_if_no_path; done; }
 drbd() { drbdsetup-84 "$@"; }
-metadata() { drbdmeta --force 0 v08 /dev/loop71 flex-external "$@" > metadata.log 2>&1; }
+metadata() { drbdmeta --force 0 v08 /dev/mapper/metadata flex-external "$@" > metadata.log 2>&1; }
 
 # connect [FLAG]...
 connect() {
@@ -58,7 +76,7 @@ up() {
     drbd new-resource test
     drbd new-minor test 0 0
     metadata apply-al
-    drbd attach 0 /dev/mapper/held /dev/loop71 flexible --fencing=resource-and-stonith --on-io-error=detach
+    drbd attach 0 /dev/mapper/image /dev/mapper/metadata flexible --fencing=resource-and-stonith --on-io-error=detach
 }
 
 down() {
@@ -89,7 +107,7 @@ drop_packets() {
 # Begins a write in the background.
 write() {
     rm -f acknowledged
-    (dd if=/dev/urandom of=/dev/drbd0 bs=4096 count=1 oflag=direct && touch acknowledged) > write.log 2>&1 &
+    (dd if=/dev/urandom of=/dev/drbd0 bs=256K count=1 iflag=fullblock oflag=direct && touch acknowledged) > write.log 2>&1 &
 }
 
 # Prints connection, role, disks, and whether the last write has succeeded.
