@@ -80,7 +80,9 @@ fn cut(
         "nfs" | "nfs4" => nfs(mount)?,
         // Only a subdirectory is mounted here, so the whole file system must be mounted somewhere
         // that the agent cannot see.
-        "ext4" | "xfs" if !same().any(|other| other.is_whole) => return Err(Obstacle::Shared),
+        "ext4" | "xfs" if !same().any(|other| other.root.as_os_str() == "/") => {
+            return Err(Obstacle::Shared);
+        }
         "ext4" | "xfs" if volume.backing == Backing::Attached => Storage::Block,
         // A cut cannot stop requests that are already in the device's queue. Only detaching the
         // volume makes the storage system reject them.
@@ -141,7 +143,7 @@ mod tests {
             let fields: Vec<&str> = line.split(' ').collect();
             Mount {
                 device: fields[0].to_owned(),
-                is_whole: fields[1] == "/",
+                root: fields[1].into(),
                 path: fields[2].replace('@', PATH).into(),
                 kind: fields[3].to_owned(),
                 options: fields[4].replace("TCP", "proto=tcp,addr=192.0.2.1"),

@@ -14,9 +14,12 @@ use crate::{
 pub(crate) async fn collect(manager: &ImageManager, request: Request<'_>) -> Vec<Credential> {
     let Request { pod, image, .. } = request;
     let mut all = keyring::from_secrets(&pull_secrets(manager, pod).await, image);
-    if let Ok(config) = tokio::fs::read(&manager.docker_config).await {
-        all.extend(keyring::from_docker_config(&config, image));
+    let mut configs = Vec::new();
+    for path in &manager.docker_configs {
+        configs.extend(tokio::fs::read(path).await.ok());
     }
+    configs.dedup();
+    all.extend(configs.iter().flat_map(|config| keyring::from_docker_config(config, image)));
     all.extend(manager.providers.credentials(manager, pod, image).await);
     all
 }

@@ -42,6 +42,10 @@ use providers::{Providers, config::ProviderConfig};
 use records::{Records, Verification};
 use tokio::sync::Semaphore;
 
+/// The node's own registry credentials, below its data directory. Where both exist, the second is a
+/// link to the first, unless an editor has replaced it with a file.
+const DOCKER_CONFIGS: [&str; 2] = ["root-dir/config.json", "config.json"];
+
 /// How images are pulled.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -135,8 +139,7 @@ pub struct ImageManager {
     records: tokio::sync::Mutex<Records>,
     records_file: StateFile,
     verification: Verification,
-    /// The path of the node's own registry credentials.
-    docker_config: PathBuf,
+    docker_configs: [PathBuf; 2],
     gc: gc::Collector,
     node: NodeHandle,
     runtime: Runtime,
@@ -165,7 +168,7 @@ impl ImageManager {
             records: records.unwrap_or_default().into(),
             records_file,
             verification: options.verification.clone(),
-            docker_config: data_dir.join("config.json"),
+            docker_configs: DOCKER_CONFIGS.map(|name| data_dir.join(name)),
             gc: gc::Collector::new(gc),
             node,
             runtime,

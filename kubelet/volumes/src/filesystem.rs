@@ -143,8 +143,8 @@ pub struct Mount {
     pub kind: String,
     /// `MAJOR:MINOR`, which the mounts of one superblock share.
     pub device: String,
-    /// Whether the mount exposes the root of its file system.
-    pub is_whole: bool,
+    /// The directory of its file system that the mount exposes.
+    pub root: PathBuf,
     /// The options of the mount's superblock.
     pub options: String,
 }
@@ -173,12 +173,12 @@ fn parse_mount(line: &[u8]) -> Option<Mount> {
     let mut fields = line.split(|byte| *byte == b' ');
     let text = |field: &[u8]| String::from_utf8_lossy(field).into_owned();
     let device = text(fields.nth(2)?);
-    let is_whole = fields.next()? == b"/";
+    let root = unescape(fields.next()?);
     let path = unescape(fields.next()?);
     let mut rest = fields.skip_while(|field| *field != b"-");
     let kind = text(rest.nth(1)?);
     let options = text(rest.nth(1).unwrap_or_default());
-    Some(Mount { path, kind, device, is_whole, options })
+    Some(Mount { path, kind, device, root, options })
 }
 
 /// `\040` is a space in the kernel's tables.

@@ -12,6 +12,11 @@ const WORKER: &str = "w1";
 const STEP_MAX: Duration = Duration::from_secs(90);
 const SCRATCH: &str = "pods/*/volumes/kubernetes.io~empty-dir/scratch";
 
+const SETTINGS_IN_BOTH_PLACES: &str =
+    "cd /var/lib; mkdir -p kubelet/seccomp kontiki/kubelet/seccomp
+    echo current | tee kontiki/kubelet/seccomp/a > kontiki/kubelet/seccomp/b
+    echo older > kubelet/seccomp/a; touch -d 2020-01-01 kubelet/seccomp/a
+    echo newer > kubelet/seccomp/b; touch -d 2021-01-01 kontiki/kubelet/seccomp/b";
 const EARLY_SERVICES: &str = "cd /var/lib; mkdir -p share kubelet/seccomp kubelet/device-plugins
     echo profile > share/a.json; mount --bind share kubelet/seccomp
     echo early > kubelet/device-plugins/early";
@@ -44,12 +49,15 @@ async fn run(cluster: &Cluster) -> Result<()> {
             .await
     };
     shell(WORKER, "mkdir /var/lib/kubelet; echo {} > /var/lib/kubelet/config.json")?;
+    shell(SERVER, SETTINGS_IN_BOTH_PLACES)?;
     cluster.start_first_server()?;
     let read_token = async || shell(SERVER, "cat /var/lib/kontiki/agent-token");
     let token = eventually("there is a token", STEP_MAX, read_token).await?;
     cluster.join(WORKER, token.trim())?;
     cluster.apply(MANIFEST)?;
     has_usual_mounts(SERVER).await?;
+    let files = shell(SERVER, "cd /var/lib/kubelet/seccomp; cat a b b.replaced")?;
+    ensure!(files == "current\nnewer\ncurrent\n", "{files}");
     has_usual_mounts(WORKER).await?;
     let write = format!("cd /var/lib/kontiki/kubelet/{SCRATCH}; echo kept > file");
     eventually("the volume is written", STEP_MAX, async || shell(WORKER, &write)).await?;
@@ -97,7 +105,8 @@ async fn run(cluster: &Cluster) -> Result<()> {
     has_usual_mounts(WORKER).await?;
     cluster.stop_service(WORKER, STEP_MAX).await?;
     reset("/var/lib/copy")?;
-    let look = "grep /kubelet /proc/mounts || :; find /var/lib -maxdepth 1 -name kubelet
+    let look =
+        "grep ' /var/lib/.*kubelet' /proc/mounts || :; find /var/lib -maxdepth 1 -name kubelet
         find /var/lib/copy/kubelet ! -type d";
     let left = shell(WORKER, look)?;
     ensure!(left == "/var/lib/copy/kubelet/config.json\n", "{left}");
@@ -105,5 +114,15 @@ async fn run(cluster: &Cluster) -> Result<()> {
     // The kept settings do not make the next installation an old node.
     cluster.join(WORKER, token.trim())?;
     has_usual_mounts(WORKER).await?;
-    shell(WORKER, "test -f /var/lib/kubelet/config.json").map(drop)
+    shell(WORKER, "test -f /var/lib/kubelet/config.json")?;
+
+    // An administrator's disk at the path stays, even if it has a copy of the folder.
+    cluster.lab().power_off(WORKER)?;
+    cluster.lab().power_on(WORKER)?;
+    let fill = "cp -a /var/lib/copy/kubelet/root-dir/. /var/lib/kubelet";
+    shell(WORKER, &format!("mount -t tmpfs disk /var/lib/kubelet; {fill}"))?;
+    cluster.join(WORKER, token.trim())?;
+    let look = "grep ' /var/lib/copy/kubelet/pods/.*projected' /proc/mounts";
+    eventually("pods use the data folder", STEP_MAX, async || shell(WORKER, look)).await?;
+    shell(WORKER, "grep '^disk /var/lib/kubelet ' /proc/mounts").map(drop)
 }

@@ -39,6 +39,8 @@ pub enum Error {
     Link { path: PathBuf, source: io::Error },
     #[error("{path} is a link to another directory")]
     ForeignLink { path: PathBuf },
+    #[error("{path} is still a mount of {source_path}, with the volumes of its pods; reboot")]
+    FormerMount { path: PathBuf, source_path: PathBuf },
     /// The driver does not support this volume. The message matches Kubernetes.
     #[error("{0}")]
     Invalid(String),

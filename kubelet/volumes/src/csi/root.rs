@@ -53,12 +53,15 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 
 fn mount_or_link(data_dir: &Path, well_known: &Path, may_mount: bool) -> Result<(), Error> {
     let failed = |error: io::Error| Error::Link { path: well_known.to_owned(), source: error };
-    folder::unmount_former(data_dir, well_known).map_err(failed)?;
+    let former = folder::unmount_former(data_dir, well_known).map_err(failed)?;
     if folder::mount(data_dir, well_known, may_mount).map_err(failed)? {
         return Ok(());
     }
     for name in EXPECTED {
         fs::create_dir_all(data_dir.join(name)).map_err(failed)?;
+    }
+    if let Some(mount) = former {
+        return Err(Error::FormerMount { path: mount.path, source_path: mount.root });
     }
     match fs::metadata(well_known) {
         Ok(_) if is_same_file(well_known, data_dir) => {

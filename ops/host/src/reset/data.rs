@@ -56,6 +56,9 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     // Afterwards no link leads to `/var/lib/kubelet`, which may be another kubelet's by now.
     plugin_folder::dissolve(&layout.kubelet(), Path::new(KUBELET_LINK))
         .with_context(|| format!("cannot unmount {KUBELET_LINK}"))?;
+    let unmount_former =
+        || plugin_folder::unmount_former(&layout.kubelet(), Path::new(KUBELET_LINK));
+    let former = if layout.is_worker() { unmount_former()? } else { None };
     for inner in MOUNTED_IN {
         unmount(|| own_mounts(&directory, inner, mounts))?;
     }
@@ -75,6 +78,10 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     notes.extend(mounts(Path::new("/"))?.iter().filter(|mount| is_local_volume(mount)).map(
         |mount| format!("Kept the mount {}, a volume in another data folder.", mount.display()),
     ));
+    notes.extend(former.map(|mount| {
+        let source = mount.root.display();
+        format!("Kept the mount {KUBELET_LINK} of {source}, which is in use. A reboot ends it.")
+    }));
     notes.extend(kept_loop_devices(Path::new("/sys/block"), &images));
     // The directory is kept if it has other files or is a mount point. A link's target is kept too,
     // because a dangling link would look like a missing disk.

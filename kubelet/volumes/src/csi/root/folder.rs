@@ -10,7 +10,7 @@ use std::{
     ffi::OsString,
     fs, io,
     os::unix::{
-        fs::{DirBuilderExt, MetadataExt, symlink},
+        fs::{DirBuilderExt, symlink},
         net::UnixStream,
     },
     path::{Path, PathBuf},
@@ -20,7 +20,7 @@ use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_chang
 
 use self::covered::Covered;
 use super::is_same_file;
-use crate::filesystem::{is_mount_point, mounts_below, unmount_all};
+use crate::filesystem::{Mount, is_mount_point, mounts_below, unmount_all};
 
 /// The folder's name in the data directory.
 const NAME: &str = "root-dir";
@@ -33,13 +33,13 @@ const PROFILES: &str = "seccomp";
 const CREDENTIALS: &str = "config.json";
 /// What an administrator may have put into the data directory of a new node.
 const SETTINGS: [&str; 2] = [PROFILES, CREDENTIALS];
-/// A file with a random text, by which a copy of the folder recognizes its original.
-const IDENTITY: &str = ".kontiki-id";
 
 /// Mounts the folder at `well_known`, if the node has one or `may_begin` one. Returns whether it is
 /// mounted. Otherwise its entries are in the data directory itself afterwards.
 pub(super) fn mount(data_dir: &Path, well_known: &Path, may_begin: bool) -> io::Result<bool> {
-    let has_folder = !is_missing(&data_dir.join(NAME).join("pods"));
+    let pods = Path::new(NAME).join("pods");
+    let is_dissolved = fs::read_link(data_dir.join("pods")).is_ok_and(|target| target == pods);
+    let has_folder = !is_dissolved && !is_missing(&data_dir.join(pods));
     let begins_folder = may_begin && is_new(data_dir);
     if !has_folder && !begins_folder {
         return dissolve(data_dir, well_known).map(|()| false);
@@ -111,17 +111,22 @@ pub fn dissolve(data_dir: &Path, well_known: &Path) -> io::Result<()> {
         let _ = fs::remove_dir(well_known);
     }
     // A crash in `bind` leaves the folder mounted on itself.
-    unmount_all(&folder)?;
+    if find_folder_mount(&folder)?.is_some() {
+        unmount(&folder, UnmountFlags::DETACH)?;
+    }
     // A reset would name an empty directory of profiles as the administrator's.
     let _ = fs::remove_dir(folder.join(PROFILES));
-    let _ = fs::remove_file(folder.join(IDENTITY));
     for name in entries().map(Into::into).chain(names(&folder)?) {
         let outside = data_dir.join(&name);
         if fs::read_link(&outside).is_ok_and(|target| target == well_known.join(&name)) {
             fs::remove_file(&outside)?;
         }
         if is_missing(&outside) && !is_missing(&folder.join(&name)) {
-            fs::rename(folder.join(&name), outside)?;
+            // Nothing can be renamed out of an administrator's disk.
+            fs::rename(folder.join(&name), &outside).or_else(|error| match error.kind() {
+                io::ErrorKind::CrossesDevices => symlink(Path::new(NAME).join(&name), &outside),
+                _ => Err(error),
+            })?;
         }
     }
     // The folder stays if an administrator has replaced the link of one of its entries.
@@ -133,21 +138,25 @@ fn is_mounted(data_dir: &Path, well_known: &Path) -> bool {
     !well_known.is_symlink() && is_same_file(&data_dir.join(NAME), well_known)
 }
 
-/// Unmounts the folder of a data directory that was deleted, or of which this one is a copy, as
-/// after a move to another disk.
-pub(super) fn unmount_former(data_dir: &Path, well_known: &Path) -> io::Result<()> {
-    if !is_mount_point(well_known)? || is_mounted(data_dir, well_known) {
-        return Ok(());
+/// Returns the mount at a path, if it is the folder of this or another data directory.
+fn find_folder_mount(path: &Path) -> io::Result<Option<Mount>> {
+    let Ok(real) = fs::canonicalize(path) else { return Ok(None) };
+    let is_folder = |mount: &Mount| {
+        // The kernel appends this word to the name of a deleted directory.
+        let mut names = mount.root.iter().rev().skip_while(|name| *name == "deleted");
+        mount.path == real && names.next().is_some_and(|name| name == NAME)
+    };
+    Ok(mounts_below(path)?.into_iter().find(is_folder))
+}
+
+/// Unmounts the folder of another data directory, as after a move to another disk, unless anything
+/// uses it. Returns the mount if it stays.
+pub fn unmount_former(data_dir: &Path, well_known: &Path) -> io::Result<Option<Mount>> {
+    let former = find_folder_mount(well_known)?.filter(|_| !is_mounted(data_dir, well_known));
+    if former.is_none() || has_running_kubelet(well_known) || mounts_below(well_known)?.len() > 1 {
+        return Ok(former);
     }
-    let identity = |folder: &Path| fs::read(folder.join(IDENTITY)).ok();
-    let is_original =
-        identity(well_known).is_some_and(|found| identity(&data_dir.join(NAME)) == Some(found));
-    let is_deleted = well_known.symlink_metadata()?.nlink() == 0;
-    let is_former = is_deleted || (is_original && !has_running_kubelet(well_known));
-    if is_former && check_only_own_mounts(well_known).is_ok() {
-        unmount_all(well_known)?;
-    }
-    Ok(())
+    unmount_all(well_known).map(|()| None)
 }
 
 fn has_running_kubelet(well_known: &Path) -> bool {
@@ -196,8 +205,6 @@ fn begin(data_dir: &Path, folder: &Path) -> io::Result<()> {
     fs::create_dir_all(data_dir)?;
     // The volumes of pods have secrets, with whatever modes their owners chose.
     fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    let identity = fs::read("/proc/sys/kernel/random/uuid")?;
-    kontiki_base::fs::write_atomic(&folder.join(IDENTITY), identity, 0o600)?;
     let mut found = SETTINGS.into_iter().filter(|name| !is_missing(&data_dir.join(name)));
     found.try_for_each(|name| fs::rename(data_dir.join(name), folder.join(name)))
 }

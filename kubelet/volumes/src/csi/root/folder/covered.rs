@@ -35,7 +35,8 @@ impl Covered {
         Ok(Covered { directory: File::open(&path)?, path, mounts })
     }
 
-    /// Moves the files and the mounts into what is now mounted on the directory.
+    /// Moves the files and the mounts into what is now mounted on the directory. A file stays
+    /// covered if a newer one has its name.
     pub(super) fn bring_to_top(&self) -> io::Result<()> {
         let hidden = format!("/proc/self/fd/{}", self.directory.as_raw_fd());
         self.move_entries(Path::new(&hidden), &self.path)
@@ -62,7 +63,10 @@ impl Covered {
             let _ = fs::remove_dir(from);
             return Ok(());
         }
-        // The file is the newer one, because it was written since the last mount.
+        let displaced = to.symlink_metadata().ok();
+        if displaced.as_ref().is_some_and(|other| other.modified().ok() > found.modified().ok()) {
+            return Ok(());
+        }
         let partial = to.with_added_extension("kontiki-partial");
         let _ = fs::remove_file(&partial);
         if found.is_symlink() {
@@ -73,6 +77,15 @@ impl Covered {
             File::open(&partial)?.sync_all()?;
         } else {
             return Ok(());
+        }
+        if displaced.is_some() && fs::read(to).ok() != fs::read(&partial).ok() {
+            let kept = to.with_added_extension("replaced");
+            tracing::info!(
+                "{} has a newer version; the former is {}",
+                to.display(),
+                kept.display()
+            );
+            fs::rename(to, kept)?;
         }
         kontiki_base::fs::rename(&partial, to)?;
         fs::remove_file(from)
