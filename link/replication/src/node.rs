@@ -7,7 +7,8 @@
 
 use crate::{Access, Connection, Device, Disk, Hold, Record, Request, Side, Standby};
 
-/// An operation on the node.
+/// An operation on the node. `Attach`, `Disconnect` and `Promote` begin with a test write, so that
+/// a copy with a failing disk stalls before it claims the volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Makes the device and attaches the image, without a connection.
@@ -106,7 +107,7 @@ fn close_before(action: Action, device: &Device) -> Step {
 
 /// A copy that cannot use its disk gives the volume away if it can, and otherwise waits.
 fn step_without_disk(record: &Record, side: Side, device: &Device) -> Option<Step> {
-    if record.is_writer(side) {
+    if record.is_writer(side) || (record.is_restored && device.is_primary) {
         let offer = record.with_request(Request::Takeover).map(Step::write);
         return offer.or_else(|| confirm(record, side, device));
     }

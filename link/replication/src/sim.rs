@@ -132,19 +132,22 @@ fn pod_writes_on_the_other_node_within_30_seconds_after_its_own_is_lost() {
 #[test]
 fn writer_whose_disk_fails_for_good_gives_the_volume_away_despite_a_second_fault() {
     use Side::First;
-    let cases: [&[(Fault, Ticks)]; 4] = [
+    let cases: [&[(Fault, Ticks)]; 5] = [
+        &[(Fault::Restore, 0)],
         &[(Fault::Reset(First), 0)],
         &[(Fault::Link, 6 * SECOND), (Fault::AgentPaused(First), 10 * SECOND)],
         &[(Fault::PowerCutOfBoth, SECOND)],
         &[(Fault::PodEnds(First), Ticks::MAX), (Fault::Asked(Request::Handover), 0)],
     ];
-    for faults in cases {
-        let mut world = World::new(0, None);
-        world.run_calmly(5 * SECOND).unwrap();
-        world.inject(Fault::Disk(First), Ticks::MAX);
-        faults.iter().for_each(|(fault, lasts)| world.inject(*fault, *lasts));
-        world.run_calmly(40 * SECOND).unwrap();
-        assert!(world.history.current_pause(world.now) < SECOND, "{faults:?}");
+    for failure in [Fault::Disk(First), Fault::FullDisk(First)] {
+        for faults in cases {
+            let mut world = World::new(0, None);
+            world.run_calmly(5 * SECOND).unwrap();
+            world.inject(failure, Ticks::MAX);
+            faults.iter().for_each(|(fault, lasts)| world.inject(*fault, *lasts));
+            world.run_calmly(40 * SECOND).unwrap();
+            assert!(world.history.current_pause(world.now) < SECOND, "{failure:?}, {faults:?}");
+        }
     }
 }
 

@@ -101,10 +101,12 @@ impl World {
         let fresh = self.fresh_number();
         let is_replacement = self.is_calm && self.pod_starts > 0;
         let pod_starts_at = self.now + if is_replacement { POD_START } else { 0 };
+        let tests_disk = matches!(action, Action::Attach | Action::Disconnect | Action::Promote);
+        let fails_test = tests_disk && !self.can_write(side);
         let node = &mut self.nodes[side as usize];
         let kernel = &mut node.kernel;
         let needs_disk = !matches!(action, Action::Remove | Action::Open | Action::Close);
-        if needs_disk && self.now < node.disk_fails_until {
+        if fails_test || (needs_disk && self.now < node.disk_fails_until) {
             kernel.is_stalled = true;
             kernel.blocked.get_or_insert(action);
             return;
