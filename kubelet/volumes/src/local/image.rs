@@ -13,7 +13,7 @@ use std::{
 };
 
 use rustix::{
-    fs::{CWD, RenameFlags, renameat_with},
+    fs::{CWD, FsWord, RenameFlags, renameat_with},
     io::Errno,
 };
 
@@ -25,6 +25,8 @@ use crate::{Error, filesystem, in_background, program};
 /// timeout.
 const LIMIT: Duration = Duration::from_secs(100);
 pub(crate) const PROGRAMS: [&str; 5] = ["e2fsck", "losetup", "mkfs.ext4", "mount", "resize2fs"];
+/// The magic numbers of ext4 and XFS.
+const WITHOUT_CHECKSUMS: [FsWord; 2] = [0xef53, 0x5846_5342];
 /// The folder for temporary files, which are not needed after a kubelet restart.
 pub(crate) const TEMPORARY: &str = "tmp";
 /// The name of a temporary file is this prefix and a number.
@@ -87,13 +89,23 @@ impl Image {
         let arguments = [&arguments[..], &[self.file.clone().into()]].concat();
         let output = program::run("losetup", &arguments, LIMIT).await?;
         let device = PathBuf::from(output.trim());
-        // Through the page cache, Linux 6.12 reports a write as successful of which a full disk has
-        // taken only a part. This is a second command, because some disks refuse direct I/O.
-        let arguments = ["--direct-io=on".into(), device.clone().into_os_string()];
+        self.prefer_direct_io(&device).await;
+        Ok(device)
+    }
+
+    /// Through the page cache, Linux 6.12 reports a write as successful of which a full disk has
+    /// taken only a part. File systems with checksums keep the cache: a volume may change a page
+    /// during its write, and the block would then be unreadable.
+    async fn prefer_direct_io(&self, device: &Path) {
+        let file = self.file.clone();
+        let kind = in_background(move || Ok(rustix::fs::statfs(&file)?.f_type)).await;
+        if !kind.is_ok_and(|kind| WITHOUT_CHECKSUMS.contains(&kind)) {
+            return;
+        }
+        let arguments = [OsString::from("--direct-io=on"), device.into()];
         if let Err(error) = program::run("losetup", &arguments, LIMIT).await {
             tracing::info!("{} is written without direct I/O: {error}", self.file.display());
         }
-        Ok(device)
     }
 
     async fn is_mounted(&self, mount_point: &Path) -> Result<bool, Error> {
