@@ -12,8 +12,8 @@ use std::{
 use anyhow::{Result, ensure};
 use kontiki_kubelet::volumes::filesystem::mounts_below;
 
-/// The subdirectories of the data directory that hold irreplaceable data.
-pub const DATA_FOLDERS: [&str; 2] = ["store", "kubelet/local-volumes"];
+/// The subdirectories of the data directory whose disk a service must not start without.
+pub const DATA_FOLDERS: [&str; 3] = ["store", "kubelet/local-volumes", "kubelet/root-dir"];
 
 /// Fails if the path is on a file system that `/etc/fstab` lists but that is not mounted.
 pub fn refuse_unmounted(path: &Path) -> Result<()> {

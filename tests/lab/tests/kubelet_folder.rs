@@ -122,7 +122,15 @@ async fn run(cluster: &Cluster) -> Result<()> {
     let fill = "cp -a /var/lib/copy/kubelet/root-dir/. /var/lib/kubelet";
     shell(WORKER, &format!("mount -t tmpfs disk /var/lib/kubelet; {fill}"))?;
     cluster.join(WORKER, token.trim())?;
-    let look = "grep ' /var/lib/copy/kubelet/pods/.*projected' /proc/mounts";
+    let look = "grep ' /var/lib/copy/kubelet/root-dir/pods/.*projected' /proc/mounts";
     eventually("pods use the data folder", STEP_MAX, async || shell(WORKER, look)).await?;
+    shell(WORKER, "grep '^disk /var/lib/kubelet ' /proc/mounts")?;
+
+    // The node uses that disk once it is in the right place, even if it is empty.
+    cluster.lab().power_off(WORKER)?;
+    cluster.lab().power_on(WORKER)?;
+    shell(WORKER, "mount -t tmpfs disk /var/lib/copy/kubelet/root-dir")?;
+    cluster.join(WORKER, token.trim())?;
+    has_usual_mounts(WORKER).await?;
     shell(WORKER, "grep '^disk /var/lib/kubelet ' /proc/mounts").map(drop)
 }

@@ -35,11 +35,11 @@ const CREDENTIALS: &str = "config.json";
 const SETTINGS: [&str; 2] = [PROFILES, CREDENTIALS];
 
 /// Mounts the folder at `well_known`, if the node has one or `may_begin` one. Returns whether it is
-/// mounted. Otherwise its entries are in the data directory itself afterwards.
+/// mounted. Otherwise the data directory has the entries, or links into the folder.
 pub(super) fn mount(data_dir: &Path, well_known: &Path, may_begin: bool) -> io::Result<bool> {
-    let pods = Path::new(NAME).join("pods");
-    let is_dissolved = fs::read_link(data_dir.join("pods")).is_ok_and(|target| target == pods);
-    let has_folder = !is_dissolved && !is_missing(&data_dir.join(pods));
+    let folder = data_dir.join(NAME);
+    let has_folder = is_own_entry_link(data_dir, well_known, "pods")
+        || (is_missing(&data_dir.join("pods")) && !is_missing(&folder.join("pods")));
     let begins_folder = may_begin && is_new(data_dir);
     if !has_folder && !begins_folder {
         return dissolve(data_dir, well_known).map(|()| false);
@@ -47,18 +47,36 @@ pub(super) fn mount(data_dir: &Path, well_known: &Path, may_begin: bool) -> io::
     if !is_mounted(data_dir, well_known)
         && let Err(error) = mount_on_unused(data_dir, well_known, has_folder)
     {
-        if has_folder {
-            tracing::warn!("{} is no longer mounted by this node: {error}", well_known.display());
+        if !has_folder {
+            return dissolve(data_dir, well_known).map(|()| false);
         }
-        return dissolve(data_dir, well_known).map(|()| false);
+        tracing::warn!("cannot mount {} at {}: {error}", folder.display(), well_known.display());
+        return link_entries(data_dir, well_known, Path::new(NAME)).map(|()| false);
     }
+    link_entries(data_dir, well_known, well_known).map(|()| true)
+}
+
+/// Points the links of the data directory to the entries in `place`, which may be relative to it.
+fn link_entries(data_dir: &Path, well_known: &Path, place: &Path) -> io::Result<()> {
     for name in DIRECTORIES {
-        fs::create_dir_all(well_known.join(name))?;
+        fs::create_dir_all(data_dir.join(place).join(name))?;
     }
-    for name in entries().filter(|name| is_missing(&data_dir.join(name))) {
-        symlink(well_known.join(name), data_dir.join(name))?;
+    for name in entries() {
+        let link = data_dir.join(name);
+        let target = place.join(name);
+        if is_own_entry_link(data_dir, well_known, name) && fs::read_link(&link)? != target {
+            fs::remove_file(&link)?;
+        }
+        if is_missing(&link) {
+            symlink(target, link)?;
+        }
     }
-    Ok(true)
+    Ok(())
+}
+
+fn is_own_entry_link(data_dir: &Path, well_known: &Path, name: impl AsRef<Path>) -> bool {
+    let Ok(target) = fs::read_link(data_dir.join(&name)) else { return false };
+    target == well_known.join(&name) || target == Path::new(NAME).join(&name)
 }
 
 /// Returns whether no kubelet has used the data directory, and its settings can move to the folder.
@@ -75,8 +93,10 @@ pub fn is_new(data_dir: &Path) -> bool {
 /// Returns the directory of the node's own pods. The link `pods` may lead to another kubelet's
 /// while the folder is not mounted.
 pub fn pods(data_dir: &Path) -> PathBuf {
+    let usual = data_dir.join("pods");
     let in_folder = data_dir.join(NAME).join("pods");
-    if in_folder.exists() { in_folder } else { data_dir.join("pods") }
+    let is_directory = usual.symlink_metadata().is_ok_and(|found| found.is_dir());
+    if in_folder.exists() && !is_directory { in_folder } else { usual }
 }
 
 /// Fails if the folder is mounted, and has mounts that are not those of pods and plugins.
@@ -102,23 +122,17 @@ fn check_only_own_mounts(well_known: &Path) -> io::Result<()> {
 /// An interrupted call can be repeated.
 pub fn dissolve(data_dir: &Path, well_known: &Path) -> io::Result<()> {
     let folder = data_dir.join(NAME);
-    if is_missing(&folder) {
-        return Ok(());
-    }
     if is_mounted(data_dir, well_known) {
         check_only_own_mounts(well_known)?;
         unmount_all(well_known)?;
         let _ = fs::remove_dir(well_known);
     }
-    // A crash in `bind` leaves the folder mounted on itself.
-    if find_folder_mount(&folder)?.is_some() {
-        unmount(&folder, UnmountFlags::DETACH)?;
-    }
     // A reset would name an empty directory of profiles as the administrator's.
     let _ = fs::remove_dir(folder.join(PROFILES));
-    for name in entries().map(Into::into).chain(names(&folder)?) {
+    let found = if is_missing(&folder) { Vec::new() } else { names(&folder)? };
+    for name in entries().map(Into::into).chain(found) {
         let outside = data_dir.join(&name);
-        if fs::read_link(&outside).is_ok_and(|target| target == well_known.join(&name)) {
+        if is_own_entry_link(data_dir, well_known, &name) {
             fs::remove_file(&outside)?;
         }
         if is_missing(&outside) && !is_missing(&folder.join(&name)) {
@@ -143,8 +157,9 @@ fn find_folder_mount(path: &Path) -> io::Result<Option<Mount>> {
     let Ok(real) = fs::canonicalize(path) else { return Ok(None) };
     let is_folder = |mount: &Mount| {
         // The kernel appends this word to the name of a deleted directory.
-        let mut names = mount.root.iter().rev().skip_while(|name| *name == "deleted");
-        mount.path == real && names.next().is_some_and(|name| name == NAME)
+        let source = mount.root.to_string_lossy();
+        let source = Path::new(source.trim_end_matches("//deleted"));
+        mount.path == real && source.ends_with(Path::new("kubelet").join(NAME))
     };
     Ok(mounts_below(path)?.into_iter().find(is_folder))
 }
@@ -166,16 +181,15 @@ fn has_running_kubelet(well_known: &Path) -> bool {
 /// Returns whether another kubelet seems to use the path. A node that has mounted its folder there
 /// before gives way only to clear signs.
 fn is_in_use(well_known: &Path, has_folder: bool) -> io::Result<bool> {
-    if well_known.is_symlink() || is_mount_point(well_known)? {
+    if well_known.is_symlink() {
         return Ok(true);
     }
     fs::create_dir_all(well_known)?;
     let has_entries = |path: &Path| names(path).is_ok_and(|names| !names.is_empty());
     if has_folder {
         let pods = well_known.join("pods");
-        return Ok(
-            has_running_kubelet(well_known) || (has_entries(&pods) && !is_mount_point(&pods)?)
-        );
+        let has_pods = has_entries(&pods) && !is_mount_point(&pods)?;
+        return Ok(has_pods || has_running_kubelet(well_known));
     }
     let is_unknown = |name: &OsString| {
         let path = well_known.join(name);
@@ -185,12 +199,27 @@ fn is_in_use(well_known: &Path, has_folder: bool) -> io::Result<bool> {
 }
 
 fn mount_on_unused(data_dir: &Path, well_known: &Path, has_folder: bool) -> io::Result<()> {
+    let folder = data_dir.join(NAME);
+    if mounts_below(&folder)?.iter().any(|mount| !mount.path.ends_with(NAME)) {
+        return Err(io::Error::other("the folder has mounts; a reboot ends those of pods"));
+    }
+    // A start that could not mount the folder may have left this link.
+    if has_folder && super::is_own_link(data_dir, well_known) {
+        fs::remove_file(well_known)?;
+    }
+    if is_mount_point(well_known)? {
+        let advice = "something else is mounted there; a disk for pods belongs at the first path";
+        return Err(io::Error::other(advice));
+    }
     if is_in_use(well_known, has_folder)? {
         return Err(io::Error::other("another kubelet seems to use it"));
     }
-    let folder = data_dir.join(NAME);
+    fs::create_dir_all(data_dir)?;
+    // The volumes of pods have secrets, with whatever modes their owners chose.
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
     if !has_folder {
-        begin(data_dir, &folder)?;
+        let mut found = SETTINGS.into_iter().filter(|name| !is_missing(&data_dir.join(name)));
+        found.try_for_each(|name| fs::rename(data_dir.join(name), folder.join(name)))?;
     }
     let covered = Covered::open(well_known)?;
     bind(&folder, well_known)?;
@@ -198,15 +227,6 @@ fn mount_on_unused(data_dir: &Path, well_known: &Path, has_folder: bool) -> io::
         tracing::warn!("the mount at {} hides some earlier files: {error}", well_known.display());
     }
     Ok(())
-}
-
-/// Makes the folder of a new node, with the settings that its data directory has.
-fn begin(data_dir: &Path, folder: &Path) -> io::Result<()> {
-    fs::create_dir_all(data_dir)?;
-    // The volumes of pods have secrets, with whatever modes their owners chose.
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    let mut found = SETTINGS.into_iter().filter(|name| !is_missing(&data_dir.join(name)));
-    found.try_for_each(|name| fs::rename(data_dir.join(name), folder.join(name)))
 }
 
 fn names(directory: &Path) -> io::Result<Vec<OsString>> {
