@@ -132,5 +132,18 @@ async fn run(cluster: &Cluster) -> Result<()> {
     shell(WORKER, "mount -t tmpfs disk /var/lib/copy/kubelet/root-dir")?;
     cluster.join(WORKER, token.trim())?;
     has_usual_mounts(WORKER).await?;
-    shell(WORKER, "grep '^disk /var/lib/kubelet ' /proc/mounts").map(drop)
+    let mode = shell(
+        WORKER,
+        "grep -q '^disk /var/lib/kubelet ' /proc/mounts; stat -c %a /var/lib/kubelet",
+    )?;
+    ensure!(mode == "700\n", "other users can read the secrets of pods: {mode}");
+
+    // A reset leaves the disk mounted, with only the administrator's files.
+    shell(WORKER, "echo {} > /var/lib/kubelet/config.json")?;
+    cluster.stop_service(WORKER, STEP_MAX).await?;
+    reset("/var/lib/copy")?;
+    let left =
+        shell(WORKER, "cd /var/lib/copy/kubelet; mountpoint -q root-dir; find . -mindepth 1")?;
+    ensure!(left == "./root-dir\n./root-dir/config.json\n", "{left}");
+    Ok(())
 }

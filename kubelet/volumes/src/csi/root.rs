@@ -178,6 +178,22 @@ mod tests {
     }
 
     #[test]
+    fn links_of_an_administrator_stay_on_a_node_without_the_folder() {
+        let directory = tempfile::tempdir().unwrap();
+        let known = directory.path().join("kubelet");
+        let data = directory.path().join("data");
+        fs::create_dir(&data).unwrap();
+        for name in ["pods", "seccomp"] {
+            fs::create_dir_all(known.join(name)).unwrap();
+            symlink(known.join(name), data.join(name)).unwrap();
+        }
+        assert_eq!(prepare(&data, Some(&known), true), data);
+        for name in ["pods", "seccomp"] {
+            assert_eq!(fs::read_link(data.join(name)).unwrap(), known.join(name));
+        }
+    }
+
+    #[test]
     fn link_through_which_the_data_directory_leads_is_kept() {
         let directory = tempfile::tempdir().unwrap();
         let disk = directory.path().join("disk");

@@ -25,12 +25,13 @@ use crate::listing::names;
 
 /// Directories on which an administrator may have mounted a disk. The disk stays mounted, and keeps
 /// the files of others.
-const DISKS: [&str; 10] = [
+const DISKS: [&str; 11] = [
     "kubelet",
     "kubelet/containerd",
     "kubelet/containerd/root",
     "kubelet/local-volumes",
     "kubelet/pods",
+    "kubelet/root-dir",
     kontiki_bundle::DIRECTORY,
     "store",
     "store/log",
@@ -38,8 +39,15 @@ const DISKS: [&str; 10] = [
     "store/state",
 ];
 /// The directories in which the kubelet, containerd or drivers mount volumes and containers.
-const MOUNTED_IN: [&str; 5] =
-    ["containerd/root", "containerd/state", "local-volumes", "plugins", "pods"];
+const MOUNTED_IN: [&str; 7] = [
+    "containerd/root",
+    "containerd/state",
+    "local-volumes",
+    "plugins",
+    "pods",
+    "root-dir/plugins",
+    "root-dir/pods",
+];
 const CONTAINER_LOGS: &str = "/var/log/containers";
 pub(super) const KUBELET_LINK: &str = "/var/lib/kubelet";
 const LOGIND_SETTINGS: &str = "/run/systemd/logind.conf.d/zz-kontiki.conf";

@@ -20,7 +20,10 @@ const KUBELET: &[&str] = &[
     "pods",
     "reserved-space",
     "resource-claims.json",
+    "root-dir",
 ];
+const ROOT_DIR: &[&str] =
+    &["device-plugins", "plugins", "plugins_registry", "pod-resources", "pods"];
 const CONTAINERD: &[&str] = &[
     "certs.d",
     "config.toml",
@@ -75,6 +78,7 @@ pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool>
             |name| name.rsplit_once('_').is_some_and(|(_, uid)| is_pod_uid(uid))
         }
         ["kubelet", "pods"] if is_shared => is_pod_uid,
+        ["kubelet", "root-dir"] => |name| ROOT_DIR.contains(&name),
         ["store"] => |name| STORE.contains(&finished(name)) || is_replacement_entry(name),
         ["store", "snapshots" | "state"] => is_among_databases,
         ["store", "log"] => is_of_database,

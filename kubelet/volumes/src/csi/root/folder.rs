@@ -10,7 +10,7 @@ use std::{
     ffi::OsString,
     fs, io,
     os::unix::{
-        fs::{DirBuilderExt, symlink},
+        fs::{PermissionsExt, symlink},
         net::UnixStream,
     },
     path::{Path, PathBuf},
@@ -38,22 +38,45 @@ const SETTINGS: [&str; 2] = [PROFILES, CREDENTIALS];
 /// mounted. Otherwise the data directory has the entries, or links into the folder.
 pub(super) fn mount(data_dir: &Path, well_known: &Path, may_begin: bool) -> io::Result<bool> {
     let folder = data_dir.join(NAME);
-    let has_folder = is_own_entry_link(data_dir, well_known, "pods")
-        || (is_missing(&data_dir.join("pods")) && !is_missing(&folder.join("pods")));
-    let begins_folder = may_begin && is_new(data_dir);
+    let has_folder = has_folder(data_dir, well_known);
+    let begins_folder = !has_folder && may_begin && is_new(data_dir);
     if !has_folder && !begins_folder {
         return dissolve(data_dir, well_known).map(|()| false);
+    }
+    fs::create_dir_all(&folder)?;
+    // Pods' volumes have secrets with any modes, and the root of a new disk is open to all users.
+    fs::set_permissions(&folder, fs::Permissions::from_mode(0o700))?;
+    if begins_folder {
+        for name in SETTINGS {
+            // A setting that cannot move goes on working where it is.
+            let _ = fs::rename(data_dir.join(name), folder.join(name));
+        }
     }
     if !is_mounted(data_dir, well_known)
         && let Err(error) = mount_on_unused(data_dir, well_known, has_folder)
     {
-        if !has_folder {
+        // A new node leaves the path to another kubelet for good, but a disk may yet be moved.
+        if begins_folder && !is_mount_point(well_known)? {
             return dissolve(data_dir, well_known).map(|()| false);
         }
         tracing::warn!("cannot mount {} at {}: {error}", folder.display(), well_known.display());
         return link_entries(data_dir, well_known, Path::new(NAME)).map(|()| false);
     }
     link_entries(data_dir, well_known, well_known).map(|()| true)
+}
+
+fn has_folder(data_dir: &Path, well_known: &Path) -> bool {
+    if is_missing(&data_dir.join("pods")) {
+        return !is_missing(&data_dir.join(NAME).join("pods"));
+    }
+    has_traces(data_dir, well_known) && is_own_entry_link(data_dir, well_known, "pods")
+}
+
+/// Returns whether there is a folder, or all links of a deleted one. Otherwise any links to the
+/// well-known path are an administrator's.
+fn has_traces(data_dir: &Path, well_known: &Path) -> bool {
+    !is_missing(&data_dir.join(NAME))
+        || DIRECTORIES.iter().all(|name| is_own_entry_link(data_dir, well_known, name))
 }
 
 /// Points the links of the data directory to the entries in `place`, which may be relative to it.
@@ -118,9 +141,12 @@ fn check_only_own_mounts(well_known: &Path) -> io::Result<()> {
     Err(io::Error::other(format!("Kontiki has not mounted {path}; unmount it first")))
 }
 
-/// Unmounts the folder with the volumes of its pods, and moves its entries into the data directory.
-/// An interrupted call can be repeated.
+/// Unmounts the folder with the volumes of its pods, and moves its entries into the data directory,
+/// unless it is a disk. An interrupted call can be repeated.
 pub fn dissolve(data_dir: &Path, well_known: &Path) -> io::Result<()> {
+    if !has_traces(data_dir, well_known) {
+        return Ok(());
+    }
     let folder = data_dir.join(NAME);
     if is_mounted(data_dir, well_known) {
         check_only_own_mounts(well_known)?;
@@ -129,18 +155,15 @@ pub fn dissolve(data_dir: &Path, well_known: &Path) -> io::Result<()> {
     }
     // A reset would name an empty directory of profiles as the administrator's.
     let _ = fs::remove_dir(folder.join(PROFILES));
+    let is_disk = is_mount_point(&folder)?;
     let found = if is_missing(&folder) { Vec::new() } else { names(&folder)? };
     for name in entries().map(Into::into).chain(found) {
         let outside = data_dir.join(&name);
         if is_own_entry_link(data_dir, well_known, &name) {
             fs::remove_file(&outside)?;
         }
-        if is_missing(&outside) && !is_missing(&folder.join(&name)) {
-            // Nothing can be renamed out of an administrator's disk.
-            fs::rename(folder.join(&name), &outside).or_else(|error| match error.kind() {
-                io::ErrorKind::CrossesDevices => symlink(Path::new(NAME).join(&name), &outside),
-                _ => Err(error),
-            })?;
+        if !is_disk && is_missing(&outside) && !is_missing(&folder.join(&name)) {
+            fs::rename(folder.join(&name), outside)?;
         }
     }
     // The folder stays if an administrator has replaced the link of one of its entries.
@@ -213,13 +236,6 @@ fn mount_on_unused(data_dir: &Path, well_known: &Path, has_folder: bool) -> io::
     }
     if is_in_use(well_known, has_folder)? {
         return Err(io::Error::other("another kubelet seems to use it"));
-    }
-    fs::create_dir_all(data_dir)?;
-    // The volumes of pods have secrets, with whatever modes their owners chose.
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
-    if !has_folder {
-        let mut found = SETTINGS.into_iter().filter(|name| !is_missing(&data_dir.join(name)));
-        found.try_for_each(|name| fs::rename(data_dir.join(name), folder.join(name)))?;
     }
     let covered = Covered::open(well_known)?;
     bind(&folder, well_known)?;
