@@ -187,7 +187,9 @@ async fn prepare_volumes(pod_context: &OperationContext) -> OperationResult {
         }
     }
     let paths = context.options.paths();
-    if let Err(error) = tokio::fs::create_dir_all(paths.pod(pod.uid())).await {
+    // The mode keeps other users of the host from the pod's secrets, on whatever disk they lie.
+    let mut private = tokio::fs::DirBuilder::new();
+    if let Err(error) = private.recursive(true).mode(0o750).create(paths.pod(pod.uid())).await {
         return OperationResult::Failed { reason: "FailedMount", message: error.to_string() };
     }
     // Watch before the first read, so that no change is missed.

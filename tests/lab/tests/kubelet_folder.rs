@@ -134,16 +134,16 @@ async fn run(cluster: &Cluster) -> Result<()> {
     has_usual_mounts(WORKER).await?;
     let mode = shell(
         WORKER,
-        "grep -q '^disk /var/lib/kubelet ' /proc/mounts; stat -c %a /var/lib/kubelet",
+        "grep -q '^disk /var/lib/kubelet ' /proc/mounts; stat -c %a /var/lib/kubelet /var/lib/kubelet/pods/*",
     )?;
-    ensure!(mode == "700\n", "other users can read the secrets of pods: {mode}");
+    ensure!(mode == "700\n750\n", "other users can read the secrets of pods: {mode}");
 
     // A reset leaves the disk mounted, with only the administrator's files.
-    shell(WORKER, "echo {} > /var/lib/kubelet/config.json")?;
+    shell(WORKER, "cd /var/lib/kubelet; touch config.json plugins/shop.jar")?;
     cluster.stop_service(WORKER, STEP_MAX).await?;
     reset("/var/lib/copy")?;
     let left =
-        shell(WORKER, "cd /var/lib/copy/kubelet; mountpoint -q root-dir; find . -mindepth 1")?;
-    ensure!(left == "./root-dir\n./root-dir/config.json\n", "{left}");
+        shell(WORKER, "cd /var/lib/copy/kubelet; mountpoint -q root-dir; find . ! -type d | sort")?;
+    ensure!(left == "./root-dir/config.json\n./root-dir/plugins/shop.jar\n", "{left}");
     Ok(())
 }

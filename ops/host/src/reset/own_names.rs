@@ -56,6 +56,10 @@ pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool>
     if parts[0] == "store" {
         parts.retain(|part| !is_replacement_entry(part));
     }
+    // A node that mounts `/var/lib/kubelet` has these directories one level deeper.
+    if matches!(parts[..], ["kubelet", "root-dir", _, ..]) {
+        parts.remove(1);
+    }
     Some(match parts[..] {
         ["kubelet"] => |name| KUBELET.contains(&finished(name)) || is_numbered(name, "format-"),
         ["kubelet", "cni"] if is_shared => |name| matches!(name, "bin" | "data" | "net.d"),

@@ -155,7 +155,7 @@ pub fn dissolve(data_dir: &Path, well_known: &Path) -> io::Result<()> {
     }
     // A reset would name an empty directory of profiles as the administrator's.
     let _ = fs::remove_dir(folder.join(PROFILES));
-    let is_disk = is_mount_point(&folder)?;
+    let is_disk = folder.is_symlink() || is_mount_point(&folder)?;
     let found = if is_missing(&folder) { Vec::new() } else { names(&folder)? };
     for name in entries().map(Into::into).chain(found) {
         let outside = data_dir.join(&name);
@@ -222,8 +222,8 @@ fn is_in_use(well_known: &Path, has_folder: bool) -> io::Result<bool> {
 }
 
 fn mount_on_unused(data_dir: &Path, well_known: &Path, has_folder: bool) -> io::Result<()> {
-    let folder = data_dir.join(NAME);
-    if mounts_below(&folder)?.iter().any(|mount| !mount.path.ends_with(NAME)) {
+    let folder = fs::canonicalize(data_dir.join(NAME))?;
+    if mounts_below(&folder)?.iter().any(|mount| mount.path != folder) {
         return Err(io::Error::other("the folder has mounts; a reboot ends those of pods"));
     }
     // A start that could not mount the folder may have left this link.
@@ -231,7 +231,8 @@ fn mount_on_unused(data_dir: &Path, well_known: &Path, has_folder: bool) -> io::
         fs::remove_file(well_known)?;
     }
     if is_mount_point(well_known)? {
-        let advice = "something else is mounted there; a disk for pods belongs at the first path";
+        let advice = "something else is mounted there; if it is a disk for pods, move the \
+                      contents of the first path to it, and mount it at that path";
         return Err(io::Error::other(advice));
     }
     if is_in_use(well_known, has_folder)? {
