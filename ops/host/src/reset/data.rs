@@ -278,6 +278,11 @@ fn delete(path: &Path, kept: &[PathBuf]) -> Result<()> {
         _ => fs::remove_file(path),
     };
     match deleted {
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+            Err(error).with_context(|| {
+                format!("cannot delete {}; reboot, and run this again", path.display())
+            })
+        }
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(error).with_context(|| format!("cannot delete {}", path.display()))
         }

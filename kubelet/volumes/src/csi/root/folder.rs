@@ -231,8 +231,10 @@ fn mount_on_unused(data_dir: &Path, well_known: &Path, has_folder: bool) -> io::
         fs::remove_file(well_known)?;
     }
     if is_mount_point(well_known)? {
-        let advice = "something else is mounted there; if it is a disk for pods, move the \
-                      contents of the first path to it, and mount it at that path";
+        // Without the reboot, `mv` would also move the data out of the volumes of running pods.
+        let advice = "something else is mounted there; if it is a disk for pods, disable the \
+                      service and reboot, then move the contents of the first path to the disk, \
+                      and mount it at that path";
         return Err(io::Error::other(advice));
     }
     if is_in_use(well_known, has_folder)? {
