@@ -24,7 +24,7 @@ use crate::filesystem::{Mount, is_mount_point, mounts_below, unmount_all};
 
 /// The folder's name in the data directory.
 const NAME: &str = "root-dir";
-/// Its directories. `pods` comes first, because its place tells which layout a node has.
+/// Its directories. `pods` comes first, because its link tells which layout a node has.
 const DIRECTORIES: [&str; 6] =
     ["pods", "device-plugins", "plugins", "plugins_registry", "pod-resources", PROFILES];
 /// The directory of an administrator's seccomp profiles.
@@ -179,8 +179,8 @@ fn is_mounted(data_dir: &Path, well_known: &Path) -> bool {
 fn find_folder_mount(path: &Path) -> io::Result<Option<Mount>> {
     let Ok(real) = fs::canonicalize(path) else { return Ok(None) };
     let is_folder = |mount: &Mount| {
-        // The kernel appends this word to the name of a deleted directory.
         let source = mount.root.to_string_lossy();
+        // The kernel appends this word to the name of a deleted directory.
         let source = Path::new(source.trim_end_matches("//deleted"));
         mount.path == real && source.ends_with(Path::new("kubelet").join(NAME))
     };
@@ -234,7 +234,7 @@ fn mount_on_unused(data_dir: &Path, well_known: &Path, has_folder: bool) -> io::
         // Without the reboot, `mv` would also move the data out of the volumes of running pods.
         let advice = "something else is mounted there; if it is a disk for pods, disable the \
                       service and reboot, then move the contents of the first path to the disk, \
-                      and mount it at that path";
+                      give it that path instead in /etc/fstab, mount it, and enable the service";
         return Err(io::Error::other(advice));
     }
     if is_in_use(well_known, has_folder)? {
