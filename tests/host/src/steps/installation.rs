@@ -101,6 +101,8 @@ pub(super) fn remove(cluster: &Cluster) -> Result<()> {
             guest.expect("ctr -n k8s.io containers list --quiet", "")?;
             guest.remove_layer("containerd")?;
             guest.run("rm -rf /var/lib/containerd /run/containerd /opt/containerd")?;
+            // The removal keeps the settings that an administrator has added.
+            guest.run("cd /etc; rm kontiki/*.d/containerd.yaml; rmdir -p kontiki/config.yaml.d")?;
         }
         let name = guest.name;
         let texts = [fs::read_to_string(format!("{name}.inventory"))?, guest.run(INVENTORY)?];
