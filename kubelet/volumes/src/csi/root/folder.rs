@@ -231,11 +231,7 @@ fn mount_on_unused(data_dir: &Path, well_known: &Path, has_folder: bool) -> io::
         fs::remove_file(well_known)?;
     }
     if is_mount_point(well_known)? {
-        // Without the reboot, `mv` would also move the data out of the volumes of running pods.
-        let advice = "something else is mounted there; if it is a disk for pods, disable the \
-                      service and reboot, then move the contents of the first path to the disk, \
-                      give it that path instead in /etc/fstab, mount it, and enable the service";
-        return Err(io::Error::other(advice));
+        return Err(io::Error::other("something else is mounted there"));
     }
     if is_in_use(well_known, has_folder)? {
         return Err(io::Error::other("another kubelet seems to use it"));
