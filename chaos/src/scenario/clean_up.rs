@@ -54,7 +54,8 @@ fn left_on_workers(stage: &Stage) -> anyhow::Result<Vec<String>> {
         let ours = rules.lines().filter(|line| line.contains(". 30080"));
         left.extend(ours.map(|line| format!("{name}: rule {}", line.trim())));
         let mounts = host.run(&["cat", "/proc/mounts"])?;
-        let pods = mounts.lines().filter(|line| line.contains("/kubelet/pods/"));
+        let is_of_pod = |line: &&str| line.contains(" /var/lib/") && line.contains("/pods/");
+        let pods = mounts.lines().filter(is_of_pod);
         left.extend(pods.map(|line| format!("{name}: mount {line}")));
         let links = host.run(&["ip", "-o", "link"])?;
         let pods = links.lines().filter(|line| line.contains("veth"));

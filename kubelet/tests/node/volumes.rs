@@ -187,7 +187,8 @@ async fn data_of_a_local_volume_survives_container_pod_agent_and_reboot() {
     // Through the page cache, some kernels lose the write with which the node's disk becomes full.
     let image = format!("{}.img", path.display());
     let is_direct = host("losetup", &["--noheadings", "--output=DIO", "--associated", &image]);
-    assert_eq!(is_direct.trim(), "1");
+    let disk = host("findmnt", &["--noheadings", "--output=FSTYPE", "--target", &image]);
+    assert_eq!(is_direct.trim() == "1", matches!(disk.trim(), "ext4" | "xfs"), "{disk}");
 
     // The container ends, then the agent: the same volume is there again.
     node.http(&ip, "/exit/3").await;

@@ -11,6 +11,7 @@ const WORKER: &str = "w1";
 /// Timeout of each step, on a busy machine.
 const STEP_MAX: Duration = Duration::from_secs(90);
 const SCRATCH: &str = "pods/*/volumes/kubernetes.io~empty-dir/scratch";
+const HAS_DISK: &str = "grep '^disk /var/lib/kubelet ' /proc/mounts";
 
 const SETTINGS_IN_BOTH_PLACES: &str =
     "cd /var/lib; mkdir -p kubelet/seccomp kontiki/kubelet/seccomp
@@ -41,109 +42,141 @@ fn pods_are_mounted_at_the_usual_path_and_move_with_the_data_folder() -> Result<
 }
 
 async fn run(cluster: &Cluster) -> Result<()> {
-    let shell = |host: &str, script: &str| cluster.lab().host(host)?.run(&["sh", "-ec", script]);
-    let has_usual_mounts = async |host: &str| {
-        let look = "grep ' /var/lib/kubelet/pods/.*projected' /proc/mounts
-            ! grep ' /var/lib/[a-z]*/kubelet/.*pods/' /proc/mounts";
-        eventually("a token is mounted at the usual path", STEP_MAX, async || shell(host, look))
-            .await
-    };
-    shell(WORKER, "mkdir /var/lib/kubelet; echo {} > /var/lib/kubelet/config.json")?;
-    shell(SERVER, SETTINGS_IN_BOTH_PLACES)?;
+    let worker = first_start_keeps_settings(cluster).await?;
+    early_files_and_mounts_stay_visible(&worker).await?;
+    copy_replaces_its_original(&worker).await?;
+    reset_removes_only_its_own(&worker).await?;
+    disk_at_the_usual_path_stays(&worker).await?;
+    disk_at_the_folder_is_used(&worker).await
+}
+
+async fn first_start_keeps_settings(cluster: &Cluster) -> Result<Node<'_>> {
+    let server = Node { cluster, name: SERVER, token: String::new() };
+    server.shell(SETTINGS_IN_BOTH_PLACES)?;
     cluster.start_first_server()?;
-    let read_token = async || shell(SERVER, "cat /var/lib/kontiki/agent-token");
+    let read_token = async || server.shell("cat /var/lib/kontiki/agent-token");
     let token = eventually("there is a token", STEP_MAX, read_token).await?;
-    cluster.join(WORKER, token.trim())?;
+    let worker = Node { cluster, name: WORKER, token };
+    worker.shell("mkdir /var/lib/kubelet; echo {} > /var/lib/kubelet/config.json")?;
+    cluster.join(WORKER, worker.token.trim())?;
     cluster.apply(MANIFEST)?;
-    has_usual_mounts(SERVER).await?;
-    let files = shell(SERVER, "cd /var/lib/kubelet/seccomp; cat a b b.replaced")?;
-    ensure!(files == "current\nnewer\ncurrent\n", "{files}");
-    has_usual_mounts(WORKER).await?;
+    server.has_usual_mounts().await?;
+    server.expect("cd /var/lib/kubelet/seccomp; cat a b b.replaced", "current newer current")?;
+    worker.has_usual_mounts().await?;
     let write = format!("cd /var/lib/kontiki/kubelet/{SCRATCH}; echo kept > file");
-    eventually("the volume is written", STEP_MAX, async || shell(WORKER, &write)).await?;
+    eventually("the volume is written", STEP_MAX, async || worker.shell(&write)).await?;
+    Ok(worker)
+}
 
-    // After a boot, /etc/fstab and other services come before the kubelet.
-    cluster.lab().power_off(WORKER)?;
-    cluster.lab().power_on(WORKER)?;
-    shell(WORKER, EARLY_SERVICES)?;
-    cluster.join(WORKER, token.trim())?;
-    has_usual_mounts(WORKER).await?;
-    let look = "cd /var/lib; cat share/a.json kubelet/seccomp/a.json kubelet/device-plugins/early
-        grep -c ' /var/lib/kubelet/seccomp ' /proc/mounts";
-    let files = shell(WORKER, look)?;
-    ensure!(files == "profile\nprofile\nearly\n1\n", "{files}");
-    let reset = |folder: &str| {
-        let binary = kontiki_lab::cluster::product()?;
-        shell(WORKER, &format!("{} reset --yes --data-dir {folder}", binary.display()))
-    };
-    cluster.stop_service(WORKER, STEP_MAX).await?;
-    let refusal = reset("/var/lib/kontiki").unwrap_or_else(|error| format!("{error:#}"));
+/// After a boot, `/etc/fstab` and other services come before the kubelet.
+async fn early_files_and_mounts_stay_visible(worker: &Node<'_>) -> Result<()> {
+    worker.reboot()?;
+    worker.shell(EARLY_SERVICES)?;
+    worker.start().await?;
+    worker.expect("cd /var/lib; cat share/a.json kubelet/seccomp/a.json", "profile profile")?;
+    worker.expect("cat /var/lib/kubelet/device-plugins/early", "early")?;
+    worker.expect("grep -c ' /var/lib/kubelet/seccomp ' /proc/mounts", "1")?;
+    worker.cluster.stop_service(WORKER, STEP_MAX).await?;
+    let refusal = worker.reset("/var/lib/kontiki").unwrap_or_else(|error| format!("{error:#}"));
     ensure!(refusal.contains("/var/lib/kubelet/seccomp; unmount it first"), "{refusal}");
+    Ok(())
+}
 
-    // The original stays, as it does until an administrator trusts the copy.
-    cluster.lab().power_off(WORKER)?;
-    cluster.lab().power_on(WORKER)?;
-    shell(WORKER, "cp -a /var/lib/kontiki /var/lib/copy")?;
-    // Without a reboot, the original's folder is still mounted.
-    shell(WORKER, "mount --bind /var/lib/kontiki/kubelet/root-dir /var/lib/kubelet")?;
-    cluster.add_flags(WORKER, &["--data-dir=/var/lib/copy"]);
-    cluster.join(WORKER, token.trim())?;
-    has_usual_mounts(WORKER).await?;
-    let files = shell(WORKER, &format!("cd /var/lib/kubelet; cat {SCRATCH}/file config.json"))?;
-    ensure!(files == "kept\n{}\n", "{files}");
-    shell(WORKER, "test /var/lib/kubelet -ef /var/lib/copy/kubelet/root-dir")?;
+/// The original stays, and is still mounted, as it is until an administrator trusts the copy.
+async fn copy_replaces_its_original(worker: &Node<'_>) -> Result<()> {
+    worker.reboot()?;
+    worker.shell("cp -a /var/lib/kontiki /var/lib/copy")?;
+    worker.shell("mount --bind /var/lib/kontiki/kubelet/root-dir /var/lib/kubelet")?;
+    worker.cluster.add_flags(WORKER, &["--data-dir=/var/lib/copy"]);
+    worker.start().await?;
+    worker.expect(&format!("cd /var/lib/kubelet; cat {SCRATCH}/file config.json"), "kept {}")?;
+    worker.shell("test /var/lib/kubelet -ef /var/lib/copy/kubelet/root-dir").map(drop)
+}
 
+async fn reset_removes_only_its_own(worker: &Node<'_>) -> Result<()> {
     // After a boot, the links of a data folder may lead to the pods of another kubelet.
-    cluster.lab().power_off(WORKER)?;
-    cluster.lab().power_on(WORKER)?;
+    worker.reboot()?;
     let foreign = format!("/var/lib/kubelet/pods/{}/data", "f".repeat(32));
-    shell(WORKER, &format!("mount --mkdir -t tmpfs other {foreign}; touch {foreign}/rows"))?;
-    reset("/var/lib/kontiki")?;
-    shell(WORKER, &format!("rm {foreign}/rows; umount {foreign}; rm -r /var/lib/kubelet/pods"))?;
+    worker.shell(&format!("mount --mkdir -t tmpfs other {foreign}; touch {foreign}/rows"))?;
+    worker.reset("/var/lib/kontiki")?;
+    worker.shell(&format!("rm {foreign}/rows; umount {foreign}; rm -r /var/lib/kubelet/pods"))?;
 
-    cluster.join(WORKER, token.trim())?;
-    has_usual_mounts(WORKER).await?;
-    cluster.stop_service(WORKER, STEP_MAX).await?;
-    reset("/var/lib/copy")?;
-    let look =
-        "grep ' /var/lib/.*kubelet' /proc/mounts || :; find /var/lib -maxdepth 1 -name kubelet
-        find /var/lib/copy/kubelet ! -type d";
-    let left = shell(WORKER, look)?;
-    ensure!(left == "/var/lib/copy/kubelet/config.json\n", "{left}");
+    worker.start().await?;
+    worker.cluster.stop_service(WORKER, STEP_MAX).await?;
+    worker.reset("/var/lib/copy")?;
+    worker.expect("grep ' /var/lib/.*kubelet' /proc/mounts || :", "")?;
+    worker.expect(
+        "cd /var/lib; test ! -e kubelet; find copy/kubelet ! -type d",
+        "copy/kubelet/config.json",
+    )?;
 
     // The kept settings do not make the next installation an old node.
-    cluster.join(WORKER, token.trim())?;
-    has_usual_mounts(WORKER).await?;
-    shell(WORKER, "test -f /var/lib/kubelet/config.json")?;
+    worker.start().await?;
+    worker.expect("cat /var/lib/kubelet/config.json", "{}")
+}
 
-    // An administrator's disk at the path stays, even if it has a copy of the folder.
-    cluster.lab().power_off(WORKER)?;
-    cluster.lab().power_on(WORKER)?;
-    let fill = "cp -a /var/lib/copy/kubelet/root-dir/. /var/lib/kubelet";
-    shell(WORKER, &format!("mount -t tmpfs disk /var/lib/kubelet; {fill}"))?;
-    cluster.join(WORKER, token.trim())?;
+async fn disk_at_the_usual_path_stays(worker: &Node<'_>) -> Result<()> {
+    worker.reboot()?;
+    worker.shell("mount -t tmpfs disk /var/lib/kubelet")?;
+    worker.shell("cp -a /var/lib/copy/kubelet/root-dir/. /var/lib/kubelet")?;
+    worker.cluster.join(WORKER, worker.token.trim())?;
     let look = "grep ' /var/lib/copy/kubelet/root-dir/pods/.*projected' /proc/mounts";
-    eventually("pods use the data folder", STEP_MAX, async || shell(WORKER, look)).await?;
-    shell(WORKER, "grep '^disk /var/lib/kubelet ' /proc/mounts")?;
+    eventually("pods use the data folder", STEP_MAX, async || worker.shell(look)).await?;
+    worker.shell(HAS_DISK).map(drop)
+}
 
-    // The node uses that disk once it is in the right place, even if it is empty.
-    cluster.lab().power_off(WORKER)?;
-    cluster.lab().power_on(WORKER)?;
-    shell(WORKER, "mount -t tmpfs disk /var/lib/copy/kubelet/root-dir")?;
-    cluster.join(WORKER, token.trim())?;
-    has_usual_mounts(WORKER).await?;
-    let mode = shell(
-        WORKER,
-        "grep -q '^disk /var/lib/kubelet ' /proc/mounts; stat -c %a /var/lib/kubelet /var/lib/kubelet/pods/*",
-    )?;
-    ensure!(mode == "700\n750\n", "other users can read the secrets of pods: {mode}");
+/// The disk is empty, and open to all users.
+async fn disk_at_the_folder_is_used(worker: &Node<'_>) -> Result<()> {
+    worker.reboot()?;
+    worker.shell("mount -t tmpfs disk /var/lib/copy/kubelet/root-dir")?;
+    worker.start().await?;
+    worker.shell(HAS_DISK)?;
+    worker.expect("cd /var/lib/kubelet; stat -c %a .; stat -c %a pods/* | uniq", "700 750")?;
 
-    // A reset leaves the disk mounted, with only the administrator's files.
-    shell(WORKER, "cd /var/lib/kubelet; touch config.json plugins/shop.jar")?;
-    cluster.stop_service(WORKER, STEP_MAX).await?;
-    reset("/var/lib/copy")?;
-    let left =
-        shell(WORKER, "cd /var/lib/copy/kubelet; mountpoint -q root-dir; find . ! -type d | sort")?;
-    ensure!(left == "./root-dir/config.json\n./root-dir/plugins/shop.jar\n", "{left}");
-    Ok(())
+    worker.shell("cd /var/lib/kubelet; touch config.json plugins/shop.jar")?;
+    worker.cluster.stop_service(WORKER, STEP_MAX).await?;
+    worker.reset("/var/lib/copy")?;
+    let look = "cd /var/lib/copy/kubelet; mountpoint -q root-dir; find . ! -type d | sort";
+    worker.expect(look, "./root-dir/config.json ./root-dir/plugins/shop.jar")
+}
+
+struct Node<'a> {
+    cluster: &'a Cluster,
+    name: &'static str,
+    token: String,
+}
+
+impl Node<'_> {
+    fn shell(&self, script: &str) -> Result<String> {
+        self.cluster.lab().host(self.name)?.run(&["sh", "-ec", script])
+    }
+
+    fn expect(&self, script: &str, words: &str) -> Result<()> {
+        let output = self.shell(script)?;
+        ensure!(output.split_whitespace().eq(words.split_whitespace()), "{script}\n{output}");
+        Ok(())
+    }
+
+    /// Leaves the service stopped.
+    fn reboot(&self) -> Result<()> {
+        self.cluster.lab().power_off(self.name)?;
+        self.cluster.lab().power_on(self.name)
+    }
+
+    async fn start(&self) -> Result<()> {
+        self.cluster.join(self.name, self.token.trim())?;
+        self.has_usual_mounts().await
+    }
+
+    fn reset(&self, data_dir: &str) -> Result<String> {
+        let binary = kontiki_lab::cluster::product()?;
+        self.shell(&format!("{} reset --yes --data-dir {data_dir}", binary.display()))
+    }
+
+    async fn has_usual_mounts(&self) -> Result<()> {
+        let look = "grep ' /var/lib/kubelet/pods/.*projected' /proc/mounts
+            ! grep ' /var/lib/[a-z]*/kubelet/.*pods/' /proc/mounts";
+        let what = "a token is mounted at the usual path";
+        eventually(what, STEP_MAX, async || self.shell(look)).await.map(drop)
+    }
 }
