@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2154
+# shellcheck shell=sh disable=SC2119,SC2120,SC2154
 # Functions for one DRBD device with the settings of the design. $here and $there are the addresses.
 PATH=$PATH:/usr/lib/drbd
 work=/run/drbd-test
