@@ -115,8 +115,8 @@ async fn run(cluster: &Cluster) -> Result<()> {
 fn start(cluster: &Cluster) -> Result<()> {
     let lab = cluster.lab();
     let volumes = cluster.lab().directory().join("volumes");
-    cluster.start_first_server()?;
-    cluster.join_others()?;
+    // A driver that came before the first kubelet would make its folder look like another's.
+    cluster.form()?;
     for name in WORKERS {
         let host = lab.host(name)?;
         let mut driver = Command::new(std::env::current_exe()?);
