@@ -253,7 +253,8 @@ async fn log_with_large_entries_stays_within_its_size_limit() {
     let small = async {
         while bytes() > 150 << 20 {
             store.txn(put("a", &value)).await.unwrap();
-            tokio::task::yield_now().await;
+            // The log is purged once a second. A fast disk would take more than the limit meanwhile.
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
     let waited = tokio::time::timeout(Duration::from_secs(60), small).await;
