@@ -5,12 +5,16 @@ use std::{sync::Arc, time::Duration};
 use k8s_cri::v1 as cri;
 use kontiki_base::backoff::Backoff;
 use kontiki_kubelet_core::PodWorkers;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
 
 use crate::{
     metrics,
     node::{cgroups, context::Context, orphaned_pods},
     runtime::{Runtime, events::Events},
+    volumes::plugin_folder,
 };
 
 /// How often all pods are synced without an event.
@@ -19,6 +23,8 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 const SECOND_RESYNC_DELAY: Duration = Duration::from_secs(2);
 /// How often containers are counted.
 const COUNT_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the mount of the kubelet's folder is checked.
+const MOUNT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Dispatches containerd's events to the pod workers. After a reconnect all workers sync, because
 /// events may have been missed.
@@ -54,6 +60,28 @@ pub async fn resync_periodically(context: Arc<Context>) {
         cgroups::update_weights(&context).await;
         sleep(delay).await;
         delay = RESYNC_INTERVAL;
+    }
+}
+
+/// Mounts the kubelet's folder again whenever it has been unmounted.
+pub async fn keep_folder_mounted(context: Arc<Context>) {
+    let Some(well_known) = &context.options.well_known_dir else { return };
+    let mut has_warned = false;
+    loop {
+        sleep(MOUNT_INTERVAL).await;
+        let data_dir = context.options.data_dir.clone();
+        let path = well_known.clone();
+        let restoring = spawn_blocking(move || plugin_folder::restore_mount(&data_dir, &path));
+        let Ok(outcome) = restoring.await else { return };
+        let path = well_known.display();
+        match &outcome {
+            Ok(true) => tracing::warn!("{path} was unmounted, and is mounted again"),
+            Err(error) if !has_warned => {
+                tracing::warn!("{path} no longer shows this node's pods: {error}");
+            }
+            _ => {}
+        }
+        has_warned = outcome.is_err();
     }
 }
 

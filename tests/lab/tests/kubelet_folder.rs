@@ -43,6 +43,7 @@ fn pods_are_mounted_at_the_usual_path_and_move_with_the_data_folder() -> Result<
 
 async fn run(cluster: &Cluster) -> Result<()> {
     let worker = first_start_keeps_settings(cluster).await?;
+    links_resolve_below_host_and_the_mount_returns(&worker).await?;
     early_files_and_mounts_stay_visible(&worker).await?;
     copy_replaces_its_original(&worker).await?;
     reset_removes_only_its_own(&worker).await?;
@@ -61,11 +62,23 @@ async fn first_start_keeps_settings(cluster: &Cluster) -> Result<Node<'_>> {
     cluster.join(WORKER, worker.token.trim())?;
     cluster.apply(MANIFEST)?;
     server.has_usual_mounts().await?;
+    server.shell("echo {} > /run/config.json; cp /run/config.json /var/lib/kontiki/kubelet")?;
     server.expect("cd /var/lib/kubelet/seccomp; cat a b b.replaced", "current newer current")?;
     worker.has_usual_mounts().await?;
     let write = format!("cd /var/lib/kontiki/kubelet/{SCRATCH}; echo kept > file");
     eventually("the volume is written", STEP_MAX, async || worker.shell(&write)).await?;
     Ok(worker)
+}
+
+async fn links_resolve_below_host_and_the_mount_returns(worker: &Node<'_>) -> Result<()> {
+    let as_in_pod = format!(
+        "mount --mkdir --rbind / /run/host; mount -t tmpfs empty /var/lib
+        cat /run/host/var/lib/kontiki/kubelet/{SCRATCH}/file"
+    );
+    worker.expect(&format!("unshare --mount sh -ec '{as_in_pod}'"), "kept")?;
+    worker.shell("umount --recursive --lazy /var/lib/kubelet")?;
+    let read = format!("cat /var/lib/kubelet/{SCRATCH}/file");
+    eventually("the mount is back", STEP_MAX, async || worker.expect(&read, "kept")).await
 }
 
 /// After a boot, `/etc/fstab` and other services come before the kubelet.
@@ -128,10 +141,16 @@ async fn disk_at_the_usual_path_stays(worker: &Node<'_>) -> Result<()> {
 /// The disk is empty, and open to all users.
 async fn disk_at_the_folder_is_used(worker: &Node<'_>) -> Result<()> {
     worker.reboot()?;
-    worker.shell("mount -t tmpfs disk /var/lib/copy/kubelet/root-dir")?;
+    worker.shell("mount -t tmpfs -o size=2g disk /var/lib/copy/kubelet/root-dir")?;
     worker.start().await?;
     worker.shell(HAS_DISK)?;
     worker.expect("cd /var/lib/kubelet; stat -c %a .; stat -c %a pods/* | uniq", "700 750")?;
+    let is_measured = async || {
+        let node = worker.cluster.kontiki(&["get", "node", WORKER, "--output=yaml"])?;
+        ensure!(node.contains("ephemeral-storage: 2097152Ki"), "{node}");
+        Ok(())
+    };
+    eventually("pods are offered the space of that disk", STEP_MAX, is_measured).await?;
 
     worker.shell("cd /var/lib/kubelet; touch config.json plugins/shop.jar")?;
     worker.cluster.stop_service(WORKER, STEP_MAX).await?;

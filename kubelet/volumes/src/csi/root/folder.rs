@@ -13,7 +13,7 @@ use std::{
         fs::{PermissionsExt, symlink},
         net::UnixStream,
     },
-    path::{Path, PathBuf},
+    path::{Component, Path, PathBuf},
 };
 
 use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount};
@@ -62,7 +62,34 @@ pub(super) fn mount(data_dir: &Path, well_known: &Path, may_begin: bool) -> io::
         tracing::warn!("cannot mount {} at {}: {error}", folder.display(), well_known.display());
         return link_entries(data_dir, well_known, Path::new(NAME)).map(|()| false);
     }
-    link_entries(data_dir, well_known, well_known).map(|()| true)
+    // A relative link also resolves in a pod that has the host's root at `/host`.
+    let depth = fs::canonicalize(data_dir)?.iter().count() - 1;
+    let mut place = PathBuf::from_iter(vec![".."; depth]);
+    place.push(from_root(well_known));
+    link_entries(data_dir, well_known, &place).map(|()| true)
+}
+
+/// Mounts the folder again if somebody has unmounted it under a running kubelet, whose links would
+/// lead to the directory below. Returns whether it did.
+pub fn restore_mount(data_dir: &Path, well_known: &Path) -> io::Result<bool> {
+    let is_expected = fs::read_link(data_dir.join("pods"))
+        .is_ok_and(|target| leads_to(&target, &well_known.join("pods")));
+    if !is_expected || !has_folder(data_dir, well_known) || is_mounted(data_dir, well_known) {
+        return Ok(false);
+    }
+    mount_on_unused(data_dir, well_known, true).map(|()| true)
+}
+
+/// Returns whether a link climbs to the root and then names `path`. It may climb any number of
+/// levels, because the data directory may have moved.
+fn leads_to(target: &Path, path: &Path) -> bool {
+    let is_climb = |part: &Component<'_>| matches!(part, Component::ParentDir | Component::RootDir);
+    target.components().next().is_some_and(|first| is_climb(&first))
+        && target.components().skip_while(is_climb).eq(from_root(path).components())
+}
+
+fn from_root(path: &Path) -> &Path {
+    path.strip_prefix("/").unwrap_or(path)
 }
 
 fn has_folder(data_dir: &Path, well_known: &Path) -> bool {
@@ -87,10 +114,14 @@ fn link_entries(data_dir: &Path, well_known: &Path, place: &Path) -> io::Result<
     for name in entries() {
         let link = data_dir.join(name);
         let target = place.join(name);
-        if is_own_entry_link(data_dir, well_known, name) && fs::read_link(&link)? != target {
+        // `cp` refuses to write through a link that leads nowhere.
+        let is_wanted = !is_missing(&data_dir.join(&target));
+        if is_own_entry_link(data_dir, well_known, name)
+            && (!is_wanted || fs::read_link(&link)? != target)
+        {
             fs::remove_file(&link)?;
         }
-        if is_missing(&link) {
+        if is_wanted && is_missing(&link) {
             symlink(target, link)?;
         }
     }
@@ -99,7 +130,7 @@ fn link_entries(data_dir: &Path, well_known: &Path, place: &Path) -> io::Result<
 
 fn is_own_entry_link(data_dir: &Path, well_known: &Path, name: impl AsRef<Path>) -> bool {
     let Ok(target) = fs::read_link(data_dir.join(&name)) else { return false };
-    target == well_known.join(&name) || target == Path::new(NAME).join(&name)
+    leads_to(&target, &well_known.join(&name)) || target == Path::new(NAME).join(&name)
 }
 
 /// Returns whether no kubelet has used the data directory, and its settings can move to the folder.
