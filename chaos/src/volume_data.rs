@@ -2,7 +2,6 @@
 
 mod bucket;
 mod database;
-mod postgres;
 mod stage;
 
 pub use self::{

@@ -49,6 +49,8 @@ pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
         Box::new(podgc::PodGarbageCollector::new(options)),
         Box::new(replicaset::ReplicaSetController),
         Box::new(replicaset::ReplicationManager),
+        Box::new(persistentvolume::Provisioner::new(options)),
+        Box::new(persistentvolume::Failover),
         Box::new(resourcemetrics::ResourceMetricsController),
         Box::new(resourceclaim::PodClaims),
         Box::new(resourceclaim::ClaimReservations),

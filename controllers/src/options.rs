@@ -65,6 +65,10 @@ pub struct Options {
     pub dns_addresses: Vec<IpAddr>,
     /// Whether the cluster version allows the Service `kube-dns`.
     pub dns_service_gate: VersionGate,
+    /// Whether the cluster version allows replicated volumes.
+    pub replicated_volumes_gate: VersionGate,
+    /// The cluster's generation, which a restore changes.
+    pub generation: u64,
     /// Addresses for Services of type LoadBalancer. If empty, the Services use the nodes'
     /// addresses.
     pub load_balancer_pool: Vec<AddressRange>,
@@ -139,6 +143,8 @@ impl Default for Options {
             service_cluster_ip_ranges: vec!["10.43.0.0/16".parse().expect("a valid range")],
             dns_addresses: Vec::new(),
             dns_service_gate: VersionGate::new(|| false),
+            replicated_volumes_gate: VersionGate::new(|| false),
+            generation: 0,
             load_balancer_pool: Vec::new(),
             virtual_api_address: None,
             keys: watch::channel(ClusterKeys::default()).1,
@@ -183,6 +189,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("pvc-protection", "persistentvolumeclaim-protection-controller"),
     ("podgc", "pod-garbage-collector-controller"),
     ("replicaset", "replicaset-controller"),
+    ("replicated-volume", "replicated-volume-controller"),
     ("replicationcontroller", "replicationcontroller-controller"),
     ("resource-metrics", "resource-metrics-controller"),
     ("resource-claim-controller", "resourceclaim-controller"),

@@ -16,12 +16,14 @@ mod local;
 mod matching;
 mod provision;
 mod reclaim;
+mod replicated;
 mod volume;
 
 use std::time::Duration;
 
 use kontiki_api::Object;
 
+pub(crate) use self::replicated::{Failover, Provisioner};
 use crate::{
     action::{Context, Plan},
     cluster_cache::{Change, ClusterCache, Delta, Key, Kind, PersistentVolume},

@@ -127,6 +127,9 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
     run_if_enabled("fencing deadline", |context| {
         Box::pin(context.fencing.clone().follow_deadlines())
     });
+    run_if_enabled("replicated volumes", |context| {
+        Box::pin(context.volumes.clone().sync_replicated_volumes())
+    });
     run("fenced pods", |context| Box::pin(context.fencing.clone().sync_periodically()));
     run("device plugins", |context| Box::pin(context.devices.clone().serve_registration()));
     run("pod resources", |context| Box::pin(pod_resources::serve(context)));

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use kontiki_api::{
     Object,
     k8s_openapi::api::core::v1::{Node, Taint},
-    local_volumes,
+    local_volumes, replicated_volumes,
 };
 
 use crate::{
@@ -35,6 +35,8 @@ pub struct NodeAttributes {
     pub images: BTreeMap<Arc<str>, i64>,
     /// Whether its kubelet makes volumes of the StorageClass `local`.
     pub makes_local_volumes: bool,
+    /// Whether it can hold a copy of a replicated volume.
+    pub holds_copies: bool,
 }
 
 impl NodeAttributes {
@@ -61,6 +63,7 @@ impl NodeAttributes {
                 })
                 .collect(),
             makes_local_volumes: directory.is_some_and(|path| path.starts_with('/')),
+            holds_copies: node.annotation(replicated_volumes::KEY_ANNOTATION).is_some(),
         }
     }
 

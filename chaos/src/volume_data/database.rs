@@ -13,12 +13,9 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use kontiki_json::{Value, json};
-use kontiki_lab::Host;
+use kontiki_lab::{Host, postgres::Connection};
 
-use super::{
-    postgres::Connection,
-    stage::{STEP_MAX, Stage, text},
-};
+use super::stage::{STEP_MAX, Stage, text};
 
 const PROGRAM: &str = "/usr/lib/postgresql/15/bin/postgres";
 /// A row of random data fills a page.

@@ -10,10 +10,12 @@ use kontiki_volumes::command;
 
 #[derive(Subcommand, Debug)]
 pub(super) enum Verb {
-    /// List the local volumes, with their nodes and the age of their backups
+    /// List Kontiki's volumes, with their nodes and the age of their backups
     List(command::List),
     /// Move the volume of a claim to another node, with its pods
     Move(command::Move),
+    /// Choose the copy of a replicated volume that pods use
+    Promote(command::Promote),
     /// Restore the volumes of a lost node from their last backups
     Recover(restore::Recover),
 }
@@ -22,6 +24,7 @@ pub(super) fn run(verb: Verb) -> Result<ExitCode> {
     match verb {
         Verb::List(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
         Verb::Move(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
+        Verb::Promote(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
         Verb::Recover(arguments) => block_on(restore::recover(arguments)),
     }
 }

@@ -69,6 +69,8 @@ pub(super) fn start(
                 renewals: renewals(store),
                 respread_gate: gate(store, Feature::Respread),
                 dns_service_gate: gate(store, Feature::DnsService),
+                replicated_volumes_gate: gate(store, Feature::ReplicatedVolumes),
+                generation: store.generation(),
                 ..options
             },
             manager,

@@ -47,7 +47,7 @@ pub(super) fn provision(
         return Plan::nothing("it is being deleted");
     }
     if let Some(reason) = unsupported(claim, class) {
-        return provision::failed(claim, reason);
+        return provision::failed(claim, failure(class.name(), &reason));
     }
     let name = claim.annotation(SELECTED_NODE).unwrap_or_default();
     let key = Key::new("", name);
@@ -75,10 +75,22 @@ pub(super) fn provision(
                        version 5; see kontiki upgrade.";
         return provision::hand_over(claim, PROVISIONER, "Provisioning", message);
     }
-    let volume = new_volume(claim, class, node, directory);
-    let message = format!("Successfully provisioned volume {} using {PROVISIONER}", volume.name());
+    let mut volume = new_volume(claim, class, &[node], directory);
+    volume.annotate(PROVISIONED_BY, PROVISIONER);
+    volume.metadata_mut().labels = Some([(NODE_LABEL.to_owned(), name.to_owned())].into());
+    volume.metadata_mut().finalizers = Some(vec![FINALIZER.to_owned()]);
+    create(claim, &volume, PROVISIONER)
+}
+
+/// Names the provisioner in the claim, and creates its volume.
+pub(super) fn create(
+    claim: &PersistentVolumeClaim,
+    volume: &PersistentVolume,
+    provisioner: &str,
+) -> Plan {
+    let message = format!("Successfully provisioned volume {} using {provisioner}", volume.name());
     let mut plan = Plan::default();
-    plan.then(provision::name_provisioner(claim, PROVISIONER));
+    plan.then(provision::name_provisioner(claim, provisioner));
     let note = EventNote::normal(claim, "ProvisioningSucceeded", message);
     let failure = EventNote::warning(
         claim,
@@ -88,7 +100,7 @@ pub(super) fn provision(
             Key::from_object(claim)
         ),
     );
-    plan.then([Action::create(&volume).note(note).note_failure(failure)]);
+    plan.then([Action::create(volume).note(note).note_failure(failure)]);
     plan
 }
 
@@ -104,8 +116,8 @@ fn is_copy(spec: &Value) -> bool {
 }
 
 /// Why a claim cannot have a local volume, whatever the node.
-fn unsupported(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<String> {
-    let (spec, name) = (claim.spec(), class.name());
+pub(super) fn unsupported(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<String> {
+    let spec = claim.spec();
     let shared = claim.access_modes().find(|mode| mode.ends_with("Many"));
     let options = class.field("mountOptions").as_array().filter(|options| !options.is_empty());
     let reason = if let Some(mode) = shared {
@@ -129,11 +141,15 @@ fn unsupported(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<St
     } else {
         return None;
     };
-    Some(format!("Failed to provision volume with StorageClass {name:?}: {reason}"))
+    Some(reason)
+}
+
+pub(super) fn failure(class: &str, reason: &str) -> String {
+    format!("Failed to provision volume with StorageClass {class:?}: {reason}")
 }
 
 /// The scheduler has to choose another node.
-fn choose_again(claim: &PersistentVolumeClaim, message: String) -> Plan {
+pub(super) fn choose_again(claim: &PersistentVolumeClaim, message: String) -> Plan {
     let mut updated = claim.clone();
     if let Some(annotations) = &mut updated.metadata_mut().annotations {
         annotations.remove(SELECTED_NODE);
@@ -144,26 +160,22 @@ fn choose_again(claim: &PersistentVolumeClaim, message: String) -> Plan {
     plan
 }
 
-fn new_volume(
+/// Returns a volume that pods on these nodes can use. Its metadata has only the name.
+pub(super) fn new_volume(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
-    node: &Node,
+    nodes: &[&Node],
     directory: &str,
 ) -> PersistentVolume {
     let name = volume_name(claim.uid());
-    let text = |name: &str, value: &str| (name.to_owned(), value.to_owned());
-    let metadata = ObjectMeta {
-        name: Some(name.clone()),
-        annotations: Some([text(PROVISIONED_BY, PROVISIONER)].into()),
-        labels: Some([text(NODE_LABEL, node.name())].into()),
-        finalizers: Some(vec![FINALIZER.to_owned()]),
-        ..ObjectMeta::default()
-    };
-    let labels = node.metadata.labels.as_ref();
-    let hostname = labels.and_then(|labels| labels.get(HOSTNAME)).map_or(node.name(), |it| it);
+    let metadata = ObjectMeta { name: Some(name.clone()), ..ObjectMeta::default() };
+    let hostnames = Vec::from_iter(nodes.iter().map(|node| {
+        let label = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME));
+        label.map_or(node.name(), String::as_str)
+    }));
     let policy = class.field("reclaimPolicy").as_str().unwrap_or("Delete");
     let (requested, spec) = (&claim.spec()["resources"]["requests"]["storage"], claim.spec());
-    let expression = json!({"key": HOSTNAME, "operator": "In", "values": [hostname]});
+    let expression = json!({"key": HOSTNAME, "operator": "In", "values": hostnames});
     let spec: Value = json!({
         "accessModes": spec["accessModes"],
         "capacity": {"storage": requested},
@@ -184,9 +196,19 @@ pub(super) fn finish_deletion(
     volume: &PersistentVolume,
     context: Context<'_>,
 ) -> Option<Plan> {
+    finish_for(cache, volume, node(volume)?, FINALIZER, context)
+}
+
+/// Removes the finalizer of one node from a deleted volume, once that node is gone.
+pub(super) fn finish_for(
+    cache: &ClusterCache,
+    volume: &PersistentVolume,
+    node: &str,
+    finalizer: &str,
+    context: Context<'_>,
+) -> Option<Plan> {
     let finalizers = volume.metadata().finalizers.as_deref().unwrap_or_default();
-    let node = node(volume)?;
-    if !volume.is_deleting() || !finalizers.iter().any(|one| one == FINALIZER) {
+    if !volume.is_deleting() || !finalizers.iter().any(|one| one == finalizer) {
         return None;
     }
     let key = Key::new("", node);
@@ -202,7 +224,7 @@ pub(super) fn finish_deletion(
         plan.recheck(remaining);
         return Some(plan);
     }
-    let others: Vec<&String> = finalizers.iter().filter(|one| *one != FINALIZER).collect();
+    let others: Vec<&String> = finalizers.iter().filter(|one| *one != finalizer).collect();
     let mut plan = Plan::default();
     plan.then([Action::patch_object(volume, &json!({ "finalizers": others }))]);
     Some(plan)

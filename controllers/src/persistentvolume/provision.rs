@@ -1,7 +1,7 @@
 //! Provisions a volume for a claim. This controller provisions local volumes, and external
 //! provisioners handle all others.
 
-use kontiki_api::local_volumes;
+use kontiki_api::{local_volumes, replicated_volumes};
 
 use super::{claim, local};
 use crate::{
@@ -39,6 +39,13 @@ pub(super) fn plan(cache: &ClusterCache, claim: &PersistentVolumeClaim) -> Plan 
     };
     if class.provisioner() == local_volumes::PROVISIONER {
         return local::provision(cache, claim, class);
+    }
+    if class.provisioner() == replicated_volumes::PROVISIONER {
+        return claim::waiting(
+            claim,
+            None,
+            "the controller of replicated volumes makes its volume",
+        );
     }
     let Some(provisioner) = external(class.provisioner()) else {
         return failed(claim, format!("no volume plugin matched name: {}", class.provisioner()));

@@ -1,6 +1,6 @@
 //! What happens to a volume when its claim is gone.
 
-use kontiki_api::{Object, local_volumes::PROVISIONED_BY};
+use kontiki_api::{Object, local_volumes::PROVISIONED_BY, replicated_volumes};
 
 use super::{local, provision, volume::set_phase};
 use crate::{
@@ -27,7 +27,8 @@ pub(super) fn plan(volume: &PersistentVolume, context: Context<'_>) -> Plan {
 }
 
 fn delete(volume: &PersistentVolume, context: Context<'_>) -> Plan {
-    if local::is_ours(volume) {
+    let is_replicated = volume.annotation(PROVISIONED_BY) == Some(replicated_volumes::PROVISIONER);
+    if local::is_ours(volume) || is_replicated {
         if volume.is_deleting() {
             return Plan::nothing("it is being deleted");
         }

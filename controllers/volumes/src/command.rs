@@ -1,16 +1,20 @@
 //! `kontiki volume move` and `kontiki volume list`. The leader does the moving, so the command can
 //! be interrupted.
 
+mod promote;
+
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kontiki_api::{Object, local_volumes::NODE_LABEL};
+use kontiki_api::Object;
 use kontiki_client::{Client, ListOptions, ObjectKey, Patch};
 use kontiki_command::{render, session::ConnectionArguments};
 use kontiki_json::json;
+use kontiki_replication::Copies;
 use kontiki_transfer::state::{self, Activity, LAST_BACKUP, MOVE, PROGRESS, Phase, SOURCE, Saved};
 
+pub use self::promote::Promote;
 use crate::{
     objects::{self, annotation, node_of, stored},
     progress,
@@ -39,8 +43,7 @@ impl Move {
     pub async fn run(self) -> Result<()> {
         let session = self.connection.open()?;
         let client = &session.client;
-        let name =
-            self.claim.trim_start_matches("pvc/").trim_start_matches("persistentvolumeclaim/");
+        let name = claim_name(&self.claim);
         let claim = client.get::<PersistentVolumeClaim>(&session.namespace, name).await?;
         let key = ObjectKey::from_object(&claim);
         let mut owners = claim.metadata.owner_references.iter().flatten();
@@ -122,6 +125,10 @@ impl Move {
     }
 }
 
+fn claim_name(argument: &str) -> &str {
+    argument.trim_start_matches("pvc/").trim_start_matches("persistentvolumeclaim/")
+}
+
 #[derive(Args, Debug)]
 pub struct List {
     #[command(flatten)]
@@ -131,8 +138,7 @@ pub struct List {
 impl List {
     pub async fn run(self) -> Result<()> {
         let session = self.connection.open()?;
-        let options = ListOptions::default().labels(NODE_LABEL);
-        let volumes = session.client.list::<PersistentVolume>(&options).await?.items;
+        let volumes = session.client.list::<PersistentVolume>(&ListOptions::default()).await?.items;
         let mut rows: Vec<Vec<String>> = volumes.iter().filter_map(row).collect();
         rows.retain(|row| !session.namespace_given || row[0] == session.namespace);
         rows.sort();
@@ -154,6 +160,12 @@ fn row(volume: &PersistentVolume) -> Option<Vec<String>> {
         None => volume.status.clone().and_then(|status| status.phase).unwrap_or_default(),
     };
     let name = volume.name().to_owned();
-    let node = node_of(volume)?.to_owned();
+    let (node, state) = match Copies::of(volume) {
+        Some(copies) => {
+            let problem = copies.problem().map(|problem| format!("{state}, but {problem}"));
+            (format!("{},{}", copies.writer, copies.standby), problem.unwrap_or(state))
+        }
+        None => (node_of(volume)?.to_owned(), state),
+    };
     Some(vec![claim.namespace, claim.name, name, node, capacity, backup, state])
 }

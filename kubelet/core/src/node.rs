@@ -9,8 +9,8 @@ use tokio::sync::Notify;
 
 use crate::spec::PodExt;
 
-/// The pods that have a worker on this node, by uid. Other parts read and wake them, but cannot
-/// change them.
+/// The pods that have a worker on this node, by uid. Other parts read, wake and evict them, but
+/// cannot change them.
 pub trait PodWorkers: Send + Sync {
     /// Returns all pods, including static pods, with their allocated resources.
     fn pods(&self) -> Vec<Arc<Pod>>;
@@ -20,6 +20,9 @@ pub trait PodWorkers: Send + Sync {
 
     /// Returns whether the pod is gone, has ended or is being deleted.
     fn is_ending(&self, uid: &str) -> bool;
+
+    /// Ends a pod at once, for good. Returns `false` if the pod has no worker.
+    fn evict(&self, uid: &str, message: &str) -> bool;
 
     fn wake(&self, uid: &str);
 

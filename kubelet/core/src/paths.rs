@@ -75,6 +75,21 @@ impl Paths {
         std::path::absolute(&directory).unwrap_or(directory)
     }
 
+    /// The directory with a folder for each of the node's copies of replicated volumes.
+    pub fn copies(&self) -> PathBuf {
+        self.local_volumes().join("copies")
+    }
+
+    /// The private key by which the node shares a secret with each other node that has a copy.
+    pub fn replication_key(&self) -> PathBuf {
+        self.data_dir.join("replication.key")
+    }
+
+    /// The script that the kernel runs for DRBD.
+    pub fn drbd_handler(&self) -> PathBuf {
+        self.local_volumes().with_file_name("drbd-handler")
+    }
+
     /// The records of a pod's volumes that have storage outside of its directory.
     pub fn storage_records(&self, uid: &str) -> PathBuf {
         self.pod(uid).join("storage")

@@ -152,7 +152,12 @@ impl NodeStatusUpdater {
         let amounts = context.devices.amounts();
         let status = status::with_devices(status, &old, &amounts, keeps_others);
         let ready = is_ready(&status);
-        let annotations = status::annotations(&context.options, context.volumes.local_directory());
+        let volumes = &context.volumes;
+        let annotations = status::annotations(
+            &context.options,
+            volumes.local_directory(),
+            volumes.replication_key(),
+        );
         let Some(node) = known else {
             self.last_written = Some(self.register(annotations, status).await?);
             return Ok(ready);

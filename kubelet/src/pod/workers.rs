@@ -14,7 +14,7 @@ use kontiki_kubelet_core::{
 };
 use parking_lot::Mutex;
 
-use super::{inbox::Inbox, static_pod_queue::StaticPodQueue};
+use super::{inbox::Inbox, static_pod_queue::StaticPodQueue, worker_state::Eviction};
 
 #[derive(Default)]
 pub struct Workers {
@@ -92,6 +92,12 @@ impl PodWorkers for Workers {
     fn is_ending(&self, uid: &str) -> bool {
         let ends = |pod: Arc<Pod>| pod.is_deleting() || is_terminal(pod.phase());
         self.inbox(uid).is_none_or(|inbox| inbox.is_removed() || inbox.latest().is_some_and(ends))
+    }
+
+    fn evict(&self, uid: &str, message: &str) -> bool {
+        let Some(inbox) = self.inbox(uid) else { return false };
+        inbox.evict(Eviction::under_pressure(message.to_owned()));
+        true
     }
 
     fn wake(&self, uid: &str) {

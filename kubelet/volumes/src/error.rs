@@ -46,6 +46,16 @@ pub enum Error {
     InvalidCapacity { name: String },
     #[error("local volume {name:?} is not ready on this node yet")]
     NotReady { name: String },
+    #[error("this node has no copy of the replicated volume {name:?}")]
+    NoCopy { name: String },
+    #[error("the annotation kontiki.dev/replication of volume {name:?} cannot be read")]
+    UnreadableRecord { name: String },
+    #[error("node {node:?} has the other copy, but {problem}")]
+    NoLink { node: String, problem: &'static str },
+    #[error("the ports for replicated volumes are all in use; delete volumes, or use other nodes")]
+    NoPort,
+    #[error("no API server has answered in time")]
+    NoAnswer,
     #[error("cannot update the status of claim {namespace}/{name}")]
     ClaimStatus { namespace: String, name: String, source: Box<kontiki_client::Error> },
     #[error("volume uses the ReadWriteOncePod access mode and is already in use by another pod")]
@@ -64,6 +74,8 @@ pub enum Error {
     /// An error from a plugin that has its own error type.
     #[error(transparent)]
     Plugin(Box<dyn std::error::Error + Send + Sync>),
+    #[error(transparent)]
+    Drbd(#[from] kontiki_kubelet_drbd::Error),
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]

@@ -31,6 +31,7 @@ mod ownership;
 mod payload;
 mod pod_volumes;
 mod program;
+mod replicated;
 mod storage;
 pub mod sub_path;
 mod usage;
@@ -72,6 +73,7 @@ pub use local::{
 };
 pub use mount_error::MountError;
 use payload::Tokens;
+pub use replicated::kill_pods;
 pub use storage::Usage;
 use storage::{StoragePlugin, in_use::VolumesInUse};
 pub use writable::{Backing, WritableVolume};
@@ -99,6 +101,7 @@ pub struct VolumeManager {
     csi: csi::Drivers,
     storage: VolumesInUse,
     local_volumes: LocalVolumes,
+    copies: replicated::Copies,
     prepared: counts::PreparedPods,
     stats: usage::StatsCache,
     /// Locks by pod uid, because containers that start together may mount the same image volume.
@@ -122,6 +125,7 @@ impl VolumeManager {
         VolumeManager {
             csi: csi::Drivers::new(drivers, options.plugin_root.clone()),
             local_volumes: LocalVolumes::new(&options.paths),
+            copies: replicated::Copies::new(&options.paths, &node.name),
             prepared: counts::PreparedPods::default(),
             stats: usage::StatsCache::default(),
             image_locks: Locks::default(),
@@ -208,9 +212,10 @@ pub(crate) static PLUGINS: &[&dyn Plugin] = &[
     &files::SECRET,
 ];
 
-/// All types of volumes with storage outside of the pod's directory.
+/// All types of volumes with storage outside of the pod's directory. A replicated volume has
+/// `spec.local` too, so its plugin comes first.
 static STORAGE_PLUGINS: &[&dyn StoragePlugin] =
-    &[&csi::Csi, &host_path::PersistentHostPath, &local::Local, &nfs::Nfs];
+    &[&csi::Csi, &host_path::PersistentHostPath, &replicated::Replicated, &local::Local, &nfs::Nfs];
 
 /// The inputs that a plugin needs to set up a volume.
 pub(crate) struct SetUpContext<'a> {

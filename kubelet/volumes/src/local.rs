@@ -101,13 +101,7 @@ impl StoragePlugin for Local {
         if !in_background(move || filesystem::is_mount_point(&mounted)).await? {
             in_background(move || fs::create_dir_all(target)).await?;
             bind(&origin, &path, &bind_options(manager, volume, found, &origin)).await?;
-            // Ownership is not changed while other pods use the volume, because they would lose
-            // access.
-            if manager.storage.is_used_by_others(volume) {
-                warn_of_other_group(manager, pod, volume, &path).await;
-            } else if !volume.read_only {
-                ownership::apply(manager, pod, &path, false).await?;
-            }
+            give_to_pod(manager, pod, volume, &path).await?;
         }
         Ok(Ready { path, belongs_to_pod: true, refresh_at: None })
     }
@@ -171,6 +165,22 @@ fn bind_options(
 async fn bind(origin: &Path, target: &Path, options: &str) -> Result<(), Error> {
     let arguments: [OsString; 4] = ["-o".into(), options.into(), origin.into(), target.into()];
     program::run("mount", &arguments, MOUNT_LIMIT).await?;
+    Ok(())
+}
+
+/// Applies the pod's `fsGroup` to a volume that has just been mounted for it. Ownership is not
+/// changed while other pods use the volume, because they would lose access.
+pub(crate) async fn give_to_pod(
+    manager: &VolumeManager,
+    pod: &Pod,
+    volume: &StorageVolume,
+    path: &Path,
+) -> Result<(), Error> {
+    if manager.storage.is_used_by_others(volume) {
+        warn_of_other_group(manager, pod, volume, path).await;
+    } else if !volume.read_only {
+        ownership::apply(manager, pod, path, false).await?;
+    }
     Ok(())
 }
 

@@ -44,7 +44,7 @@ impl VolumeManager {
             }
             let record = self.storage.get(pod.uid(), &name)?.record;
             let backing = match record.volume.plugin()?.name() {
-                "host-path" | "local-volume" => Backing::Node,
+                "host-path" | "local-volume" | "replicated" => Backing::Node,
                 _ if record.is_attachable => Backing::Attached,
                 _ => Backing::Unattached,
             };

@@ -17,6 +17,7 @@
 //! fencing          names of the contract between kubelets and controllers for fencing
 //! load_balancer    names of the contract between controllers and nodes for load balancers
 //! local_volumes    names of the contract between controllers, scheduler and kubelets
+//! replicated_volumes  the same for volumes with two copies
 //! ingress          names of the contract between API servers, controllers and workers that serve Ingress
 //! pod_network      modes of the pod network, and names of the contract between servers and nodes
 //! jsonpath         paths into objects, as kubectl writes them
@@ -52,6 +53,7 @@ pub mod pod_network;
 pub mod pod_references;
 pub mod quantity;
 pub mod quota;
+pub mod replicated_volumes;
 pub mod resource_usage;
 pub mod schema;
 pub mod selector;

@@ -5,12 +5,16 @@
 //! [`next_step`] or [`answer_handler`] what to do. `docs/dev/architecture/replication.md` has the
 //! protocol, and says why each rule is needed.
 
+mod copies;
 mod device;
 mod node;
 mod record;
 #[cfg(test)]
 mod sim;
+mod stored;
 
+pub use copies::{Copies, Risk};
 pub use device::{Access, Connection, Device, Disk, Hold, Peer};
 pub use node::{Action, Answer, Step, answer_handler, next_step};
 pub use record::{Record, Request, Side, Standby};
+pub use stored::StoredRecord;

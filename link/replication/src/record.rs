@@ -1,7 +1,10 @@
 //! What the store knows about a volume, and the changes that the leader makes.
 
+use serde::{Deserialize, Serialize};
+
 /// One of a volume's two copies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum Side {
     First,
     Second,
@@ -17,7 +20,8 @@ impl Side {
 }
 
 /// What is known about the copy that is not the writer's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum Standby {
     /// The copy may lack acknowledged writes.
     NotReady,
@@ -28,7 +32,8 @@ pub enum Standby {
 }
 
 /// A wish that the standby becomes the writer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum Request {
     /// The writer steps down once no pod uses the volume, and then requests the takeover.
     Handover,
@@ -38,7 +43,8 @@ pub enum Request {
 
 /// The arbiter of a volume. Every write to it is conditional on the version that was read, and
 /// makes a new version even if no field changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Record {
     pub writer: Side,
     pub standby: Standby,
@@ -61,12 +67,12 @@ impl Record {
     }
 
     /// Returns whether this copy is certainly the writer.
-    pub(crate) fn is_writer(&self, side: Side) -> bool {
+    pub fn is_writer(&self, side: Side) -> bool {
         !self.is_restored && self.writer == side
     }
 
     /// Returns whether this copy is certainly not the writer.
-    pub(crate) fn is_standby(&self, side: Side) -> bool {
+    pub fn is_standby(&self, side: Side) -> bool {
         self.is_writer(side.other())
     }
 

@@ -4,6 +4,7 @@
 //! step, and [`requests`] carries that step out. All state is in the API, so a second run resumes
 //! an interrupted drain.
 
+mod copies;
 mod filter;
 mod plan;
 mod requests;
@@ -62,6 +63,13 @@ pub struct Arguments {
     dry_run: bool,
 }
 
+impl Arguments {
+    /// A drain of some pods does not prepare the node for being switched off.
+    fn waits_for_copies(&self) -> bool {
+        self.pod_selector.is_none() && !self.eviction.disable_eviction
+    }
+}
+
 pub async fn run(arguments: Arguments) -> Result<()> {
     let session = arguments.connection.open()?;
     let node = &arguments.node;
@@ -82,16 +90,22 @@ pub async fn run(arguments: Arguments) -> Result<()> {
         drain.left.insert(meta::uid(&pod).to_owned(), progress);
     }
     let limit = if arguments.timeout.is_zero() { Duration::MAX } else { arguments.timeout };
-    let mut unmoved = Some("a volume is still moving".to_owned());
+    let mut obstacle = Some("a volume is still moving".to_owned());
     let work = async {
         volumes::move_all(&session, &volumes, node, arguments.filter.force).await?;
-        unmoved = None;
-        drain.finish().await
+        obstacle = None;
+        if !arguments.waits_for_copies() {
+            return drain.finish().await;
+        }
+        // An evicted pod could not run on a copy that is behind.
+        copies::wait(&session, node, &mut obstacle).await?;
+        drain.finish().await?;
+        copies::wait(&session, node, &mut obstacle).await
     };
     let outcome = timeout(limit, Box::pin(work)).await;
     let Ok(outcome) = outcome else {
         let left = drain.left.values().map(|pod| format!("pod {}: {}", pod.name, pod.reason));
-        let left = unmoved.unwrap_or_else(|| left.collect::<Vec<_>>().join("; "));
+        let left = obstacle.unwrap_or_else(|| left.collect::<Vec<_>>().join("; "));
         bail!("node {node} is not drained after {limit:?}, and stays cordoned: {left}");
     };
     outcome?;
@@ -137,6 +151,11 @@ impl Drain<'_> {
     }
 
     async fn preview(&self, pods: &[Value]) -> Result<()> {
+        if self.arguments.waits_for_copies()
+            && let Some(reason) = copies::find_obstacle(self.api.0, &self.arguments.node).await?
+        {
+            self.api.0.output.line(&format!("the drain would wait for {reason}"))?;
+        }
         for name in self.volumes(pods).await? {
             self.api.0.output.line(&format!("volume {name} would be moved"))?;
         }

@@ -7,6 +7,7 @@
 mod changes;
 mod claim;
 mod container;
+mod copies;
 mod deletion;
 mod facts;
 mod ingress;
@@ -115,6 +116,9 @@ fn explain(facts: &Facts, object: &Value) -> Explanation {
     match (group, text(&object["kind"])) {
         ("", "Node") => node::explain(facts, object),
         ("", "PersistentVolumeClaim") => claim::explain(facts, object, pod::scheduling_causes),
+        ("", "PersistentVolume") => {
+            copies::explain(facts, object).unwrap_or_else(|| other::explain(facts, object))
+        }
         ("", "Pod") => pod::explain(facts, object),
         ("", "Service") => service::explain(facts, object),
         ("apps", "DaemonSet" | "ReplicaSet" | "StatefulSet") | ("", "ReplicationController") => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kontiki_api::local_volumes;
+use kontiki_api::{local_volumes, replicated_volumes};
 
 use super::{
     Volumes,
@@ -22,6 +22,8 @@ const NODE_CONFLICT: Reason = Reason::new("node(s) didn't match PersistentVolume
 const BIND_CONFLICT: Reason =
     Reason::new("node(s) didn't find available persistent volumes to bind");
 const NOT_ENOUGH_SPACE: Reason = Reason::new("node(s) did not have enough free storage");
+const HOLDS_NO_COPIES: Reason = Reason::new("node(s) cannot hold a copy of a replicated volume");
+const STALE_COPY: Reason = Reason::new("node(s) had a copy of a volume that is not current");
 const VOLUME_MISSING: Reason =
     Reason::new("node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)");
 
@@ -146,6 +148,10 @@ impl Volumes {
         {
             return Some(NOT_ENOUGH_SPACE);
         }
+        if *class.provisioner == *replicated_volumes::PROVISIONER && !node.attributes().holds_copies
+        {
+            return Some(HOLDS_NO_COPIES);
+        }
         let driver = self.drivers.get(&class.provisioner);
         let has_space = shape.size == 0
             || driver.is_none_or(|driver| !driver.reports_capacity)
@@ -171,6 +177,10 @@ impl PodVolumes<'_> {
             self.bound.iter().find(|volume| volume.is_none_or(|volume| !volume.is_usable_on(node)));
         if let Some(Some(_)) = unusable {
             reasons.push(NODE_CONFLICT);
+        }
+        if self.bound.iter().flatten().any(|volume| volume.stale_node.as_ref() == Some(&node.name))
+        {
+            reasons.push(STALE_COPY);
         }
         let plan = self.plan(node).unwrap_or_else(|reason| {
             reasons.push(reason);

@@ -21,6 +21,7 @@ use kontiki_api::{
     quantity,
     selector::{NodeTerm, Operator, Requirement, Selector},
 };
+use kontiki_replication::Copies;
 
 use crate::{
     node::NodeInfo,
@@ -165,6 +166,8 @@ pub struct Volume {
     pub node_terms: Option<Vec<NodeTerm>>,
     /// The only value that the node's label `kubernetes.io/hostname` may have.
     pub hostname: Option<Arc<str>>,
+    /// The node whose copy of a replicated volume is behind.
+    pub stale_node: Option<Arc<str>>,
     /// Its driver, if it has one.
     pub csi: Option<CsiHandle>,
 }
@@ -197,6 +200,7 @@ impl Volume {
             deleting: volume.is_deleting(),
             hostname: terms.as_deref().and_then(only_hostname),
             node_terms: terms.map(|terms| terms.iter().map(NodeTerm::new).collect()),
+            stale_node: stale_node(volume).map(Arc::from),
             csi: spec.csi.map(|csi| CsiHandle {
                 driver: csi.driver.into(),
                 handle: csi.volume_handle.into(),
@@ -218,6 +222,10 @@ impl Volume {
         };
         self.claim.as_ref().is_some_and(names)
     }
+}
+
+fn stale_node(volume: &PersistentVolume) -> Option<&str> {
+    Copies::of(volume).filter(|copies| copies.risk().is_some()).map(|copies| copies.standby)
 }
 
 /// The host name, if every node that the terms select has it.

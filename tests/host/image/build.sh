@@ -37,6 +37,9 @@ layer firewalld firewalld
 layer containerd containerd runc
 layer nfs nfs-kernel-server
 layer drbd drbd-utils dmsetup e2fsprogs
+# A pod has this as its whole system. It is only unpacked, so that no database starts here.
+bootstrap --variant=extract --include=postgresql-17,dash,busybox-static trixie layers/postgres
+rm -r layers/postgres/usr/lib/*/libLLVM* layers/postgres/usr/share/doc layers/postgres/usr/share/locale
 
 # The kernel is only unpacked: Debian's initrd takes minutes to make, and more to run.
 kernel=$(chroot root apt-cache depends linux-image-amd64 | sed -n 's/.*Depends: linux-image-//p')

@@ -1,7 +1,7 @@
 //! The cluster in the guests, as its clients see it. The clients run on this machine, without
 //! emulation.
 
-use std::{path::PathBuf, process::Command, time::Duration};
+use std::{ops::Range, path::PathBuf, process::Command, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use kontiki_lab::progress::Progress;
@@ -11,10 +11,14 @@ use serde_json::Value;
 use crate::{guest::LIMIT, process, release};
 
 pub(crate) const KUBECONFIG: &str = "admin.kubeconfig";
+/// The process and the folder of a server that runs on this machine.
+pub(crate) const SERVER_PROCESS: &str = "server";
 
 pub(crate) struct Cluster {
     pub(crate) image: PathBuf,
     pub(crate) progress: Progress,
+    /// The numbers of the faults for a replicated volume, if they were chosen.
+    pub(crate) faults: Option<Range<usize>>,
 }
 
 impl Cluster {

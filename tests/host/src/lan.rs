@@ -11,6 +11,7 @@ use crate::process::{self, shell};
 /// The name of the process that keeps the namespace alive and serves the working directory at
 /// [`URL`].
 pub(crate) const PROCESS: &str = "lan";
+pub(crate) const ADDRESS: &str = "10.99.0.1";
 pub(crate) const URL: &str = "http://10.99.0.1";
 
 const SET_UP: &str = "ip link set lo up
@@ -48,6 +49,24 @@ pub(crate) fn set_isolated(is_isolated: bool) -> Result<()> {
     let state = if is_isolated { "on" } else { "off" };
     shell(&format!("for port in one two; do bridge link set dev $port isolated {state}; done"))
         .map(drop)
+}
+
+/// Keeps a guest from a server on this machine, and from its probes.
+pub(crate) fn cut_off(address: &str) -> Result<()> {
+    let rules = format!(
+        "table ip cuts {{
+            chain input {{
+                type filter hook input priority 0
+                ip saddr {address} tcp dport 6443 drop
+                ip saddr {address} ip protocol icmp drop
+            }}
+        }}\n"
+    );
+    process::output(Command::new("nft").args(["-f", "-"]), &rules).map(drop)
+}
+
+pub(crate) fn end_cuts() -> Result<()> {
+    shell("nft add table ip cuts; nft delete table ip cuts").map(drop)
 }
 
 /// Makes the bridge drop all unencrypted pod traffic.

@@ -15,6 +15,7 @@ mod steps;
 use std::{
     fs::{self, File},
     io::Write,
+    ops::Range,
     path::PathBuf,
     process::ExitCode,
 };
@@ -23,7 +24,11 @@ use anyhow::{Context, Result};
 use clap::{Parser, builder::PossibleValuesParser};
 use kontiki_lab::progress::Progress;
 
-use crate::{cluster::Cluster, guest::GUESTS, steps::STEPS};
+use crate::{
+    cluster::{Cluster, SERVER_PROCESS},
+    guest::GUESTS,
+    steps::STEPS,
+};
 
 /// Tests a release on Debian 13 in QEMU
 #[derive(Parser)]
@@ -35,6 +40,9 @@ struct Options {
     /// Pause the guests at the end, instead of removing them
     #[arg(long)]
     keep: bool,
+    /// Numbers of the faults in the step `replication` [default: one of each kind]
+    #[arg(long, value_name = "FIRST..END", value_parser = parse_range)]
+    faults: Option<Range<usize>>,
     /// Only run a shell command in the kept guest `one` or `two`
     #[arg(long, num_args = 2, value_names = ["GUEST", "COMMAND"], conflicts_with = "steps")]
     shell: Vec<String>,
@@ -45,6 +53,11 @@ struct Options {
     cache: PathBuf,
     #[arg(long, hide = true)]
     directory: PathBuf,
+}
+
+fn parse_range(text: &str) -> Result<Range<usize>> {
+    let (first, end) = text.split_once("..").context("write a range, such as 0..16")?;
+    Ok(first.parse()?..end.parse()?)
 }
 
 fn main() -> ExitCode {
@@ -69,7 +82,8 @@ fn run(options: &Options) -> Result<()> {
         return shell(name, command);
     }
     release::offer(&release.context("--release is missing")?)?;
-    let cluster = Cluster { image: image::ensure(&options.cache, progress)?, progress };
+    let image = image::ensure(&options.cache, progress)?;
+    let cluster = Cluster { image, progress, faults: options.faults.clone() };
     if options.steps.is_empty() {
         remove()?;
     }
@@ -97,5 +111,9 @@ fn pause() -> Result<()> {
 }
 
 fn remove() -> Result<()> {
-    GUESTS.iter().map(|guest| guest.name).chain([lan::PROCESS]).try_for_each(process::kill)
+    GUESTS
+        .iter()
+        .map(|guest| guest.name)
+        .chain([SERVER_PROCESS, lan::PROCESS])
+        .try_for_each(process::kill)
 }

@@ -1,4 +1,4 @@
-//! The steps, in their order. All but the last two need `install`, and most need `application`.
+//! The steps, in their order. Those up to `removal` need `install`, and most need `application`.
 
 mod application;
 mod containerd;
@@ -7,6 +7,7 @@ mod fencing;
 mod installation;
 mod isolation;
 mod network;
+mod replication;
 mod restarts;
 
 use anyhow::{Context, Result};
@@ -33,6 +34,9 @@ pub(crate) const STEPS: &[Step] = &[
     // These steps come last, because NFS and DRBD leave traces in the guests.
     ("fencing", fencing::check),
     ("drbd", drbd::check),
+    ("replication", replication::check),
+    ("replication-commands", replication::commands::check),
+    ("replication-removal", replication::removal::check),
 ];
 
 /// Runs the chosen steps, or all, until one fails.

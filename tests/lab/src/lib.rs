@@ -11,7 +11,8 @@
 //!
 //! [`balancer`] is a load balancer in front of the API servers, [`busybox`] an image with a shell.
 //! [`prober`] sends requests at a steady rate and records the responses, [`view`] watches objects,
-//! [`prometheus`] scrapes a cluster, and [`progress`] prints the steps of a scenario.
+//! [`prometheus`] scrapes a cluster, [`postgres`] is a client of a database, and [`progress`] prints
+//! the steps of a scenario.
 
 pub mod balancer;
 pub mod busybox;
@@ -21,6 +22,7 @@ pub mod disk;
 mod host;
 mod lab;
 mod namespaces;
+pub mod postgres;
 pub mod preload;
 pub mod prober;
 pub mod progress;

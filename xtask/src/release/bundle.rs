@@ -52,6 +52,7 @@ const CONTENTS: &[(&str, &[(&str, &str)])] = &[
         ("nftables",      "fallback/nft"),
     ]),
     ("bookworm", &[
+        ("drbd-utils",    "fallback/drbdmeta"),
         ("e2fsprogs",     "fallback/e2fsck fallback/mkfs.ext4 fallback/resize2fs"),
         ("libblkid1",     "lib/libblkid.so.1"),
         ("libbsd0",       "lib/libbsd.so.0"),

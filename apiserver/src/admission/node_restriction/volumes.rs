@@ -3,6 +3,7 @@
 use kontiki_api::{
     Status,
     local_volumes::{FINALIZER, NODE_LABEL, READY_ANNOTATION},
+    replicated_volumes::{RECORD, copy_key},
 };
 use kontiki_json::Value;
 
@@ -33,17 +34,28 @@ fn rest_of_claim(claim: &Value) -> Value {
     claim
 }
 
-/// Restricts what a node may change in a local volume. Other volumes are not checked, because nodes
-/// can write them only if an administrator has granted that.
+/// Restricts what a node may change in a local or replicated volume. Other volumes are not checked,
+/// because nodes can write them only if an administrator has granted that.
 pub(super) fn check_volume(attributes: &Attributes<'_>, node: &str) -> Result<(), Status> {
     let Some(old) = attributes.old.filter(|_| attributes.operation == Operation::Update) else {
         return Ok(());
     };
+    let own_copy = copy_key(node);
+    if old["metadata"]["labels"][own_copy.as_str()].is_string() {
+        let rest = |volume| rest_of_volume(volume, RECORD, &own_copy);
+        if rest(old) == rest(attributes.object) {
+            return Ok(());
+        }
+        return Err(attributes.forbidden(&format!(
+            "node {node:?} may only change the annotation {RECORD} and the finalizer {own_copy} of a replicated volume"
+        )));
+    }
     let owner = &old["metadata"]["labels"][NODE_LABEL];
     if owner.is_null() {
         return Ok(());
     }
-    if owner == node && rest_of_volume(old) == rest_of_volume(attributes.object) {
+    let rest = |volume| rest_of_volume(volume, READY_ANNOTATION, FINALIZER);
+    if owner == node && rest(old) == rest(attributes.object) {
         return Ok(());
     }
     Err(attributes.forbidden(&format!(
@@ -51,13 +63,13 @@ pub(super) fn check_volume(attributes: &Attributes<'_>, node: &str) -> Result<()
     )))
 }
 
-fn rest_of_volume(volume: &Value) -> Value {
+fn rest_of_volume(volume: &Value, own_annotation: &str, own_finalizer: &str) -> Value {
     let mut volume = without_bookkeeping(volume);
     if let Some(annotations) = volume["metadata"]["annotations"].as_object_mut() {
-        annotations.retain(|key, _| key != READY_ANNOTATION);
+        annotations.retain(|key, _| key != own_annotation);
     }
     if let Some(finalizers) = volume["metadata"]["finalizers"].as_array_mut() {
-        finalizers.retain(|finalizer| finalizer != FINALIZER);
+        finalizers.retain(|finalizer| finalizer != own_finalizer);
     }
     for list in ["annotations", "finalizers"] {
         let list = &mut volume["metadata"][list];
@@ -124,7 +136,8 @@ mod tests {
             let mut new = old.clone();
             let (parent, field) = pointer.rsplit_once('/').unwrap();
             new.pointer_mut(parent).unwrap()[field] = value.clone();
-            assert_eq!(rest_of_volume(&old) == rest_of_volume(&new), is_allowed, "{value}");
+            let rest = |volume| rest_of_volume(volume, READY_ANNOTATION, FINALIZER);
+            assert_eq!(rest(&old) == rest(&new), is_allowed, "{value}");
         }
     }
 }

@@ -26,7 +26,7 @@ use crate::{Error, filesystem, in_background, program};
 const LIMIT: Duration = Duration::from_secs(100);
 pub(crate) const PROGRAMS: [&str; 5] = ["e2fsck", "losetup", "mkfs.ext4", "mount", "resize2fs"];
 /// The magic numbers of ext4 and XFS.
-const WITHOUT_CHECKSUMS: [FsWord; 2] = [0xef53, 0x5846_5342];
+pub(crate) const WITHOUT_CHECKSUMS: [FsWord; 2] = [0xef53, 0x5846_5342];
 /// The folder for temporary files, which are not needed after a kubelet restart.
 pub(crate) const TEMPORARY: &str = "tmp";
 /// The name of a temporary file is this prefix and a number.
@@ -52,10 +52,7 @@ impl Image {
         let file = next.clone();
         in_background(move || create_sparse(&file, size)).await?;
         if self.mount_point.is_some() {
-            // No blocks are reserved for root, so that containers can use the whole volume.
-            let arguments = ["-q", "-F", "-m", "0", "-O", FEATURES].map(OsString::from);
-            let arguments = [&arguments[..], &[next.clone().into()]].concat();
-            program::run("mkfs.ext4", &arguments, LIMIT).await?;
+            program::run("mkfs.ext4", &format_arguments(&next), LIMIT).await?;
         }
         let file = self.file.clone();
         Ok(in_background(move || {
@@ -165,19 +162,9 @@ impl Image {
         Ok(output.lines().next().map(|name| PathBuf::from(name.trim())))
     }
 
-    /// Makes a new volume world-writable, like an `emptyDir`. Also removes `lost+found`, because
-    /// some programs require an empty directory.
     pub(crate) async fn open_to_all(&self) -> Result<(), Error> {
         let Some(root) = self.mount_point.clone() else { return Ok(()) };
-        Ok(in_background(move || {
-            match fs::remove_dir(root.join("lost+found")) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-            fs::set_permissions(&root, fs::Permissions::from_mode(0o777))?;
-            kontiki_base::fs::sync_directory(&root)
-        })
-        .await?)
+        Ok(in_background(move || open_to_all(&root)).await?)
     }
 
     /// Returns whether the image was renamed to `.moved` for a move to another node.
@@ -257,6 +244,25 @@ impl Image {
             .map(|end| self.file.with_extension(end));
         Ok(in_background(move || remove_files(&files)).await?)
     }
+}
+
+/// Returns the arguments of `mkfs.ext4`. No blocks are reserved for root, so that containers can
+/// use the whole volume.
+pub(crate) fn format_arguments(target: &Path) -> Vec<OsString> {
+    let mut arguments = Vec::from(["-q", "-F", "-m", "0", "-O", FEATURES].map(OsString::from));
+    arguments.push(target.into());
+    arguments
+}
+
+/// Makes a new volume world-writable, like an `emptyDir`. Also removes `lost+found`, because some
+/// programs require an empty directory.
+pub(crate) fn open_to_all(root: &Path) -> io::Result<()> {
+    match fs::remove_dir(root.join("lost+found")) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    fs::set_permissions(root, fs::Permissions::from_mode(0o777))?;
+    kontiki_base::fs::sync_directory(root)
 }
 
 /// Durably renames a complete file to its final name, never replacing an existing file. Blocks the
@@ -340,7 +346,7 @@ fn has_errors(image: &File) -> io::Result<bool> {
 
 /// Runs `e2fsck`, for example to repair damage from a power failure. Corrected errors and a busy
 /// device count as success.
-pub(super) async fn check(device: &Path, options: &[&str]) -> Result<(), Error> {
+pub(crate) async fn check(device: &Path, options: &[&str]) -> Result<(), Error> {
     let mut arguments: Vec<OsString> = options.iter().map(OsString::from).collect();
     arguments.push(device.into());
     match e2fsprogs::run("e2fsck", &arguments).await {

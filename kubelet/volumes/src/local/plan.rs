@@ -55,22 +55,17 @@ pub(crate) fn plan(
     directory: &Path,
     observed: Observed,
 ) -> Result<&'static [Step], Error> {
-    let finalizers = volume.metadata.finalizers.as_deref().unwrap_or_default();
-    let has = |wanted: &str| finalizers.iter().any(|finalizer| finalizer == wanted);
-    if volume.is_deleting() && !has(FINALIZER) {
+    if volume.is_deleting() && !has_finalizer(volume, FINALIZER) {
         return Ok(&[]);
     }
-    let is_bound = volume.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound");
-    if volume.is_deleting() && !has(VOLUME_PROTECTION) && !is_bound {
-        let spec = volume.spec.as_ref();
-        let policy = spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
-        return Ok(match policy {
+    if is_released(volume) {
+        return Ok(match deletes_data(volume) {
             _ if observed.is_used => &[],
             // The leader must roll the move back first, or files would be left on the other node.
             _ if volume.annotation(MOVE).is_some() => &[],
             _ if check_path(volume, directory).is_err() => &[Step::Forget],
-            Some("Delete") => &[Step::Remove],
-            _ => &[Step::Release],
+            true => &[Step::Remove],
+            false => &[Step::Release],
         });
     }
     check_path(volume, directory)?;
@@ -88,6 +83,21 @@ pub(crate) fn plan(
         (false, true) => Ok(&[Step::Attach, Step::Announce]),
         (false, false) => Ok(&[Step::Create, Step::Attach, Step::Announce]),
     }
+}
+
+pub(crate) fn has_finalizer(volume: &PersistentVolume, wanted: &str) -> bool {
+    volume.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == wanted)
+}
+
+/// Returns whether a volume is deleted and no claim needs it any more.
+pub(crate) fn is_released(volume: &PersistentVolume) -> bool {
+    let is_bound = volume.status.as_ref().and_then(|s| s.phase.as_deref()) == Some("Bound");
+    volume.is_deleting() && !has_finalizer(volume, VOLUME_PROTECTION) && !is_bound
+}
+
+pub(crate) fn deletes_data(volume: &PersistentVolume) -> bool {
+    let spec = volume.spec.as_ref();
+    spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) == Some("Delete")
 }
 
 /// Only volumes in the node's own directory are made and removed.

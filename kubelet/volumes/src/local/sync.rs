@@ -224,11 +224,7 @@ impl VolumeManager {
     pub async fn sync_local_volumes(self: Arc<Self>) {
         let label = format!("{NODE_LABEL}={}", self.node.name);
         let options = ListOptions::default().labels(&label);
-        while let Err(error) = self.node.client.list::<PersistentVolume>(&options).await {
-            tracing::debug!("cannot list local volumes: {}", error_chain(&error));
-            sleep(if error.is_transient() { Duration::from_secs(1) } else { SUPPORT_INTERVAL })
-                .await;
-        }
+        wait_until_listed(&self, &options).await;
         let own = &self.local_volumes;
         // The informer is reused if this loop is restarted after a failure.
         let store = own.store.get().cloned().unwrap_or_else(|| {
@@ -284,6 +280,14 @@ impl VolumeManager {
             .filter(|volume| plan::is_made_here(volume, &self.node.name))
             .map(|volume| image_of(volume).file)
             .collect()
+    }
+}
+
+/// Waits until the servers let the node list these volumes, which older releases do not.
+pub(crate) async fn wait_until_listed(manager: &VolumeManager, options: &ListOptions) {
+    while let Err(error) = manager.node.client.list::<PersistentVolume>(options).await {
+        tracing::debug!("cannot list the node's volumes: {}", error_chain(&error));
+        sleep(if error.is_transient() { Duration::from_secs(1) } else { SUPPORT_INTERVAL }).await;
     }
 }
 
@@ -400,8 +404,20 @@ async fn wait_until_observed(manager: &VolumeManager, revision: u64) {
 }
 
 async fn remove_finalizer(manager: &VolumeManager, volume: &PersistentVolume) -> Result<(), Error> {
+    if let Some(revision) = drop_finalizer(manager, volume, FINALIZER).await? {
+        wait_until_observed(manager, revision).await;
+    }
+    Ok(())
+}
+
+/// Removes a finalizer. Returns the revision of the write, unless the volume is gone.
+pub(crate) async fn drop_finalizer(
+    manager: &VolumeManager,
+    volume: &PersistentVolume,
+    own: &str,
+) -> Result<Option<u64>, Error> {
     let finalizers = volume.metadata.finalizers.iter().flatten();
-    let left: Vec<&String> = finalizers.filter(|finalizer| *finalizer != FINALIZER).collect();
+    let left: Vec<&String> = finalizers.filter(|finalizer| *finalizer != own).collect();
     // The patch includes the resource version, so that it cannot drop a finalizer that was added
     // concurrently.
     let patch = json!({"metadata": {
@@ -411,11 +427,10 @@ async fn remove_finalizer(manager: &VolumeManager, volume: &PersistentVolume) ->
     }});
     let key = ObjectKey::from_object(volume);
     match manager.node.client.patch::<PersistentVolume>(&key, Patch::Merge(patch)).await {
-        Ok(written) => wait_until_observed(manager, written.revision).await,
-        Err(error) if error.is_not_found() => {}
-        Err(error) => return Err(error.into()),
+        Ok(written) => Ok(Some(written.revision)),
+        Err(error) if error.is_not_found() => Ok(None),
+        Err(error) => Err(error.into()),
     }
-    Ok(())
 }
 
 /// Grows an image to its PersistentVolume's capacity, and then updates the claim's status. After a

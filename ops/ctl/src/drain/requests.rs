@@ -23,9 +23,9 @@ pub(super) struct EvictionOptions {
     /// Seconds that each pod gets to exit; if negative, its own grace period
     #[arg(long, value_name = "SECONDS", default_value = "-1", allow_negative_numbers = true)]
     grace_period: i64,
-    /// Delete pods without asking their disruption budgets
+    /// Delete pods without asking their disruption budgets, or waiting for copies of volumes
     #[arg(long)]
-    disable_eviction: bool,
+    pub(super) disable_eviction: bool,
 }
 
 /// The controllers that a round has read, by uid.

@@ -1,10 +1,11 @@
 //! Why a PersistentVolumeClaim is not bound.
 
-use kontiki_api::{local_volumes::SELECTED_NODE, meta};
+use kontiki_api::{local_volumes::SELECTED_NODE, meta, replicated_volumes};
 use kontiki_command::object::{items, text};
 use kontiki_json::Value;
 
 use super::{
+    copies,
     facts::{CLASSES, Facts, Lookup, PODS, VOLUMES},
     node,
     report::{Cause, Explanation, name, reason_and_message, through},
@@ -17,10 +18,15 @@ pub(super) fn explain(
     scheduling: fn(&Facts, &Value) -> Vec<Cause>,
 ) -> Explanation {
     if claim["status"]["phase"] == "Bound" {
-        return Explanation::fine(format!(
-            "is bound to the volume {}",
-            text(&claim["spec"]["volumeName"])
-        ));
+        let name = text(&claim["spec"]["volumeName"]);
+        let provisioner = meta::annotation(claim, "volume.kubernetes.io/storage-provisioner");
+        if provisioner == Some(replicated_volumes::PROVISIONER)
+            && let Lookup::Found(volume) = facts.get(VOLUMES, "", name)
+            && let Some(explanation) = copies::explain(facts, volume)
+        {
+            return explanation;
+        }
+        return Explanation::fine(format!("is bound to the volume {name}"));
     }
     let mut causes = obstacles(facts, claim);
     if causes.is_empty() {

@@ -84,10 +84,7 @@ pub(super) async fn checks(environment: &Environment, timeout: Duration) -> Vec<
             ("apiservices", cluster.api_services().boxed_local()),
             ("webhooks", cluster.webhooks().boxed_local()),
             ("pods", cluster.stuck("pods", objects::pod_problem).boxed_local()),
-            (
-                "claims",
-                cluster.stuck("persistentvolumeclaims", objects::claim_problem).boxed_local(),
-            ),
+            ("claims", cluster.claims().boxed_local()),
             ("namespaces", cluster.stuck("namespaces", objects::namespace_problem).boxed_local()),
         ]);
     } else {
@@ -310,6 +307,16 @@ impl Cluster<'_> {
             }
         }
         Ok(findings)
+    }
+
+    async fn claims(&self) -> Result<Vec<Finding>> {
+        let claims = self.stuck("persistentvolumeclaims", objects::claim_problem).await?;
+        let volumes = match self.stuck("persistentvolumes", objects::volume_problem).await {
+            // The findings about claims need no right to volumes.
+            Err(error) if error.downcast_ref().is_some_and(Error::is_forbidden) => Vec::new(),
+            found => found?,
+        };
+        Ok([claims, volumes].concat())
     }
 
     async fn stuck(&self, resource: &str, problem: objects::Problem) -> Result<Vec<Finding>> {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use kontiki_api::{
-    local_volumes::SELECTED_NODE, meta, pod_network::DROPPED_CONDITION, taints::UNREACHABLE,
+    Object, k8s_openapi::api::core::v1::PersistentVolume, local_volumes::SELECTED_NODE, meta,
+    pod_network::DROPPED_CONDITION, replicated_volumes::RECORD, taints::UNREACHABLE,
 };
 use kontiki_command::{
     node_certificate,
@@ -13,6 +14,7 @@ use kontiki_command::{
 };
 use kontiki_heartbeat::Fault;
 use kontiki_json::Value;
+use kontiki_replication::{Copies, Risk};
 
 use super::{members::SKEW_MAX, report::Finding};
 
@@ -114,6 +116,17 @@ pub(super) fn claim_problem(claim: &Value, now: Timestamp) -> Option<&'static st
             Some("without a volume for over 5 minutes")
         }
         _ => namespace_problem(claim, now),
+    }
+}
+
+pub(super) fn volume_problem(volume: &Value, _: Timestamp) -> Option<&'static str> {
+    meta::annotation(volume, RECORD).filter(|_| volume["status"]["phase"] == "Bound")?;
+    let volume = PersistentVolume::read(volume).ok()?;
+    match Copies::of(&volume).map(|copies| copies.risk()) {
+        None => Some("with a damaged record of its copies"),
+        Some(Some(Risk::Behind)) => Some("with only one current copy"),
+        Some(Some(Risk::Unknown)) => Some("with copies that have not met since a restore"),
+        Some(None) => None,
     }
 }
 

@@ -105,6 +105,12 @@ async fn members(layout: &Layout) -> Result<MemberList> {
 
 /// Fails if the host has local volumes, since it holds the only copy of their data.
 pub(super) fn no_local_volumes(layout: &Layout) -> Result<()> {
+    if let Some(volume) = layout.copies().first() {
+        bail!(
+            "this host has a copy of the replicated volume {volume}, which may be the only current \
+             one; copy what you need, and add --delete-local-volumes"
+        );
+    }
     let images = layout.local_volumes();
     let Some(first) = images.first() else { return Ok(()) };
     let others = match images.len() {

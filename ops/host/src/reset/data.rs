@@ -17,7 +17,7 @@ use kontiki_kubelet::volumes::{
 use kontiki_netproxy::command;
 
 use super::{
-    foreign,
+    copies, foreign,
     layout::{Layout, is_ours},
     own_names,
 };
@@ -74,6 +74,7 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     for image in &images {
         detach(image).await.with_context(|| format!("cannot detach {}", image.display()))?;
     }
+    copies::remove(layout)?;
     if layout.is_worker() {
         remove_logs(layout)?;
         restore_logind().await?;

@@ -102,6 +102,13 @@ impl Layout {
         kontiki_kubelet::fencing::state_directory(Path::new("/run/kontiki"), &self.kubelet())
     }
 
+    /// The names of the replicated volumes of which this host has a copy.
+    pub(super) fn copies(&self) -> Vec<String> {
+        let mut copies = names(&self.kubelet().join("local-volumes/copies"));
+        copies.retain(|name| own_names::is_image(name) && !name.contains('.'));
+        copies
+    }
+
     /// The images of local volumes and of their snapshots, and the markers of missing images.
     pub(super) fn local_volumes(&self) -> Vec<PathBuf> {
         let directory = self.kubelet().join("local-volumes");

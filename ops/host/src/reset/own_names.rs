@@ -8,6 +8,7 @@ const KUBELET: &[&str] = &[
     "cni",
     "containerd",
     "device-plugins",
+    "drbd-handler",
     "graceful_node_shutdown_state",
     "image-archives.json",
     "image-pulls.json",
@@ -18,6 +19,7 @@ const KUBELET: &[&str] = &[
     "pod-logs",
     "pod-resources",
     "pods",
+    "replication.key",
     "reserved-space",
     "resource-claims.json",
     "root-dir",
@@ -71,8 +73,9 @@ pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool>
             |name| name.starts_with("io.containerd.") || name == "tmpmounts"
         }
         ["kubelet", "local-volumes"] => {
-            |name| matches!(name, "snapshots" | "tmp") || is_of_volume(name, "pvc-")
+            |name| matches!(name, "copies" | "snapshots" | "tmp") || is_of_volume(name, "pvc-")
         }
+        ["kubelet", "local-volumes", "copies"] => |name| is_of_volume(name, "pvc-"),
         ["kubelet", "local-volumes", "snapshots"] => |name| is_of_volume(name, "snapcontent-"),
         ["kubelet", "local-volumes", "tmp"] => |name| is_numbered(name, "copy-"),
         // The mount point of a volume is empty.

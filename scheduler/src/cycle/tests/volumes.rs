@@ -252,6 +252,48 @@ fn local_volumes_need_a_node_that_makes_them() {
 }
 
 #[test]
+fn replicated_volumes_need_a_node_that_can_hold_a_copy() {
+    check(
+        r#"
+        node old
+        node new {"annotations": {"kontiki.dev/replication-key": "k"}}
+        class twice {"provisioner": "kontiki.dev/replicated"}
+        claim data {"storageClassName": "twice"}
+        schedule {"claims": ["data"]}
+        "#,
+        &expect![[r#"
+            old VolumeBinding for good: ["node(s) cannot hold a copy of a replicated volume"]
+            new 97
+            => new, data is provisioned"#]],
+    );
+}
+
+#[test]
+fn pod_avoids_the_copy_that_is_behind() {
+    let record = kontiki_replication::StoredRecord::new(0).encode_next();
+    let volume = json!({"metadata": {
+        "annotations": {"kontiki.dev/replication": record},
+        "labels": {"copy.kontiki.dev/a": "second", "copy.kontiki.dev/b": "first"},
+    }});
+    let claim = bound_to("disk");
+    check(
+        &format!(
+            r#"
+            node a
+            node b
+            volume disk {volume}
+            claim data {claim}
+            schedule {{"claims": ["data"]}}
+            "#
+        ),
+        &expect![[r#"
+            a VolumeBinding for good: ["node(s) had a copy of a volume that is not current"]
+            b 97
+            => b"#]],
+    );
+}
+
+#[test]
 fn claim_stays_with_its_selected_node() {
     check(
         r#"

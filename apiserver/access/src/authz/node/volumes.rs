@@ -1,7 +1,7 @@
 //! Which PersistentVolumes and claims a node may access: those that its pods use, and the local
 //! volumes that it makes itself.
 
-use kontiki_api::{Object, PodReferences, local_volumes::NODE_LABEL};
+use kontiki_api::{Object, PodReferences, local_volumes::NODE_LABEL, replicated_volumes::copy_key};
 use kontiki_json::Value;
 
 use super::{pods, references};
@@ -11,8 +11,8 @@ use crate::{ObjectReader, authz::attributes::Attributes, object_reader::read};
 const NODE_SECRETS: [&str; 3] =
     ["nodeExpandSecretRef", "nodePublishSecretRef", "nodeStageSecretRef"];
 
-/// Whether a request is about the node's local volumes or their claims. The kubelet provisions,
-/// expands and deletes local volumes even while no pod uses them.
+/// Whether a request is about the node's local volumes, the volumes of which it has a copy, or
+/// their claims. The kubelet provisions, expands and deletes these even while no pod uses them.
 pub(super) fn is_of_own_local_volume(
     node: &str,
     attributes: &Attributes<'_>,
@@ -23,11 +23,13 @@ pub(super) fn is_of_own_local_volume(
     }
     let belongs_to_node = |name: &str| {
         let volume = read(objects, "persistentvolumes", "", name);
-        volume["metadata"]["labels"][NODE_LABEL] == node
+        let labels = &volume["metadata"]["labels"];
+        labels[NODE_LABEL] == node || labels[copy_key(node).as_str()].is_string()
     };
     match (attributes.resource, attributes.subresource, attributes.verb) {
         ("persistentvolumes", "", "list" | "watch") => {
             attributes.label_selector == format!("{NODE_LABEL}={node}")
+                || attributes.label_selector == copy_key(node)
         }
         ("persistentvolumes", "", "get" | "patch" | "update") => belongs_to_node(attributes.name),
         ("persistentvolumeclaims", "", "get")
@@ -137,6 +139,10 @@ mod tests {
                 "spec": {"claimRef": bound, "csi": {"nodeStageSecretRef": secret}},
             })
         };
+        let copied_to = |node: &str| {
+            let label = format!("copy.kontiki.dev/{node}");
+            json!({"metadata": {"labels": {label.as_str(): "second"}}})
+        };
         let pod = |claim: &str| {
             let volume = json!({"name": "v", "persistentVolumeClaim": {"claimName": claim}});
             json!({"metadata": {"namespace": "shop"}, "spec": {"containers": [], "volumes": [volume]}})
@@ -154,6 +160,8 @@ mod tests {
             ("persistentvolumes /used", volume("used", "")),
             ("persistentvolumes /other", volume("other", "n2")),
             ("persistentvolumes /local", volume("local", "n1")),
+            ("persistentvolumes /copied", copied_to("n1")),
+            ("persistentvolumes /elsewhere", copied_to("n10")),
         ];
         let objects = objects.map(|(key, value)| (key.to_owned(), value.to_string().into()));
         Cluster(objects.into(), GatewayCache::default())
@@ -183,6 +191,11 @@ mod tests {
             ("list", "persistentvolumes", "", "", "kontiki.dev/node=n1", true),
             ("list", "persistentvolumes", "", "", "kontiki.dev/node=n2", false),
             ("list", "persistentvolumes", "", "", "", false),
+            ("patch", "persistentvolumes", "", "copied", "", true),
+            ("delete", "persistentvolumes", "", "copied", "", false),
+            ("patch", "persistentvolumes", "", "elsewhere", "", false),
+            ("watch", "persistentvolumes", "", "", "copy.kontiki.dev/n1", true),
+            ("watch", "persistentvolumes", "", "", "copy.kontiki.dev/n2", false),
             ("get", "secrets", "drivers", "used", "", true),
             ("get", "secrets", "drivers", "other", "", false),
         ] {

@@ -8,21 +8,27 @@ use std::{
 };
 
 use anyhow::{Result, bail};
-use kontiki_lab::Host;
 
-pub(super) struct Connection(TcpStream);
+use crate::Host;
+
+pub struct Connection(TcpStream);
 
 impl Connection {
-    pub(super) fn open(from: &Host, to: SocketAddr, limit: Duration) -> Result<Connection> {
+    pub fn open(from: &Host, to: SocketAddr, limit: Duration) -> Result<Connection> {
         let connect = || TcpStream::connect_timeout(&to, Duration::from_secs(1));
-        let mut connection = Connection(from.network()?.run(connect)?);
+        Connection::start(from.network()?.run(connect)?, limit)
+    }
+
+    /// Logs in as `postgres`. `limit` is the longest wait for each answer.
+    pub fn start(socket: TcpStream, limit: Duration) -> Result<Connection> {
+        let mut connection = Connection(socket);
         connection.0.set_read_timeout(Some(limit))?;
         connection.exchange(b"", b"\0\x03\0\0user\0postgres\0\0")?;
         Ok(connection)
     }
 
     /// Runs statements as one transaction. Returns the last row, which must have one column.
-    pub(super) fn query(&mut self, sql: &str) -> Result<String> {
+    pub fn query(&mut self, sql: &str) -> Result<String> {
         self.exchange(b"Q", format!("{sql}\0").as_bytes())
     }
 

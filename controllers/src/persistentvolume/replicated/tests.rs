@@ -1,0 +1,137 @@
+use std::time::Duration;
+
+use kontiki_api::{
+    Object,
+    replicated_volumes::{KEY_ANNOTATION, RECORD},
+    taints::UNREACHABLE,
+};
+use kontiki_json::json;
+use kontiki_replication::{Record, Request, Side, Standby, StoredRecord};
+
+use super::{Failover, Provisioner};
+use crate::{
+    VersionGate,
+    action::Plan,
+    cluster_cache::{Key, Moment},
+    controller::Controller,
+    testing::{Fake, context, context_at, key, render},
+};
+
+const CLASS: &str = "class twice provisioner=kontiki.dev/replicated late";
+const MEMBER: &str = "pod db-0 node=n1 owner=StatefulSet/db claims=data";
+
+fn holder(name: &str, zone: &str) -> String {
+    let labels = json!({"topology.kubernetes.io/zone": zone});
+    let metadata = json!({"annotations": {KEY_ANNOTATION: "k"}, "labels": labels});
+    format!("node {name} ready {}", json!({ "metadata": metadata }))
+}
+
+fn lost(name: &str) -> String {
+    let taints = json!([{"key": UNREACHABLE, "effect": "NoSchedule"}]);
+    format!("node {name} ready {}", json!({"spec": {"taints": taints}}))
+}
+
+/// Returns a claim and its volume, with copies on `n1` and `n2`.
+fn volume(name: &str, writer: Side, standby: Standby) -> String {
+    let mut stored = StoredRecord::new(0);
+    stored.record = Record { writer, standby, ..stored.record };
+    let metadata = json!({
+        "annotations": {RECORD: stored.encode_next()},
+        "labels": {"copy.kontiki.dev/n1": "first", "copy.kontiki.dev/n2": "second"},
+    });
+    let object = json!({ "metadata": metadata });
+    format!("claim {name} volume={name} phase=Bound bound\nvolume {name} claim={name} {object}")
+}
+
+fn provision(fake: &Fake, claim: &str, is_allowed: bool) -> Plan {
+    let provisioner = Provisioner { gate: VersionGate::new(move || is_allowed), generation: 3 };
+    provisioner.plan(&fake.cache, &key(claim), context())
+}
+
+/// Plans the volume `data` some seconds after the cluster was observed.
+fn fail_over(fake: &Fake, seconds: u64) -> Plan {
+    let now = fake.moment();
+    let later = Moment { instant: now.instant + Duration::from_secs(seconds), ..now };
+    Failover.plan(&fake.cache, &Key::new("", "data"), context_at(later))
+}
+
+#[test]
+fn volumes_of_a_pod_share_a_second_node_in_another_zone() {
+    let nodes = [("n1", "a"), ("n2", "a"), ("n3", "b"), ("n4", "b"), ("n5", "b")];
+    let mut fake = Fake::new(&format!(
+        "{CLASS}\n{}
+        claim data class=twice selected=n1
+        claim log class=twice selected=n1
+        pod db-0 claims=data,log",
+        nodes.map(|(name, zone)| holder(name, zone)).join("\n")
+    ));
+    for plan in ["data", "log"].map(|claim| provision(&fake, claim, true)) {
+        fake.apply(plan, |_| {});
+    }
+    let volumes = Vec::from_iter(fake.cache.persistent_volumes.iter().map(|volume| &**volume));
+    let [data, log] = volumes[..] else { panic!("there are {} volumes", volumes.len()) };
+    let second = Side::Second.node(data).unwrap();
+    assert!(["n3", "n4", "n5"].contains(&second), "{second}");
+    assert_eq!([Side::First.node(log), Side::Second.node(log)], [Some("n1"), Some(second)]);
+    assert_eq!(StoredRecord::read(data).unwrap().generation, 3);
+    assert_eq!(data.metadata().finalizers.as_ref().unwrap().len(), 2);
+    let terms = &data.spec()["nodeAffinity"]["required"]["nodeSelectorTerms"];
+    assert_eq!(terms[0]["matchExpressions"][0]["values"], json!(["n1", second]));
+    assert!(provision(&fake, "data", true).is_idle());
+}
+
+#[test]
+fn claim_that_can_get_no_volume_has_an_event_with_the_remedy() {
+    let two = format!("{}\n{}", holder("n1", "a"), holder("n2", "a"));
+    for (nodes, claim, is_allowed, expected) in [
+        (holder("n1", "a"), "", true, "there are 1. Such a node has the kernel module drbd"),
+        (two.clone(), "", false, "need cluster version 6"),
+        (two.clone(), "selected=n1 modes=RWX", true, "access mode ReadWriteMany"),
+        (two.clone(), r#"selected=n1 {"spec": {"dataSource": {}}}"#, true, "a data source"),
+        (two, "selected=n3", true, "Node \"n3\" can hold no copy"),
+    ] {
+        let fake = Fake::new(&format!("{CLASS}\n{nodes}\nclaim data class=twice {claim}"));
+        let text = render(&provision(&fake, "data", is_allowed));
+        assert!(text.contains(expected) && !text.contains("create"), "{claim}: {text}");
+    }
+}
+
+#[test]
+fn takeover_is_requested_for_a_lost_writer_and_the_pod_is_deleted_only_after_it() {
+    let ready = volume("data", Side::First, Standby::Ready);
+    let mut fake = Fake::new(&format!("{}\nnode n2 ready\n{ready}\n{MEMBER}", lost("n1")));
+    assert!(fail_over(&fake, 4).is_idle());
+    fake.apply(fail_over(&fake, 5), |_| {});
+    let written = fake.cache.persistent_volumes.get(&Key::new("", "data")).unwrap();
+    assert_eq!(StoredRecord::read(&**written).unwrap().record.request, Some(Request::Takeover));
+    assert!(fail_over(&fake, 60).is_idle());
+
+    volume("data", Side::Second, Standby::NotReady).lines().for_each(|line| fake.add(line));
+    assert!(render(&fail_over(&fake, 6)).starts_with("delete Pod db-0"));
+
+    // A replacement that its template pins to the same node is not deleted at once.
+    fake.add(&format!("{MEMBER} age=2"));
+    assert!(fail_over(&fake, 6).is_idle());
+}
+
+#[test]
+fn nothing_is_written_unless_the_pod_can_follow_its_volume() {
+    let ready = volume("data", Side::First, Standby::Ready);
+    let behind = volume("data", Side::First, Standby::NotReady);
+    let log = volume("log", Side::First, Standby::NotReady);
+    let plain = "claim log volume=log phase=Bound bound\nvolume log claim=log csi=d";
+    let one_lost = format!("{}\nnode n2 ready", lost("n1"));
+    let with_log = format!("{MEMBER},log");
+    for (nodes, volumes, pod, expected) in [
+        ("node n1 ready\nnode n2 ready".to_owned(), ready.clone(), MEMBER, ""),
+        (format!("{}\n{}", lost("n1"), lost("n2")), ready.clone(), MEMBER, ""),
+        (one_lost.clone(), behind, MEMBER, ""),
+        (one_lost.clone(), ready.clone(), "pod bare node=n1 claims=data", "no controller"),
+        (one_lost.clone(), format!("{ready}\n{log}"), &with_log, "no current copy"),
+        (one_lost, format!("{ready}\n{plain}"), &with_log, "not replicated"),
+    ] {
+        let plan = fail_over(&Fake::new(&format!("{nodes}\n{volumes}\n{pod}")), 60);
+        let notes: String = plan.lasting.iter().map(|note| note.message.as_str()).collect();
+        assert!(plan.is_idle() && notes.contains(expected), "{pod}: {notes} {}", render(&plan));
+    }
+}

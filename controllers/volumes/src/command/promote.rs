@@ -1,0 +1,174 @@
+//! `kontiki volume promote`: an administrator chooses the copy of a replicated volume that counts.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use kontiki_api::{Object, replicated_volumes::RECORD, taints};
+use kontiki_client::{Client, Error, ObjectKey, Patch};
+use kontiki_command::session::ConnectionArguments;
+use kontiki_json::json;
+use kontiki_replication::{Copies, Record, Request, Risk, Standby, StoredRecord};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    time::{Instant, timeout},
+};
+
+use super::claim_name;
+use crate::objects;
+
+/// How long the node has to take the volume.
+const ANSWER_MAX: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_millis(500);
+const STILL_REQUESTED: &str = "the node may still take the volume; see `kontiki volume list`";
+
+#[derive(Args, Debug)]
+pub struct Promote {
+    #[command(flatten)]
+    connection: ConnectionArguments,
+    /// Name of the PersistentVolumeClaim
+    claim: String,
+    /// Name of the node whose copy pods are to use
+    node: String,
+    /// Also promote a copy that may be behind, and lose the writes that it lacks
+    #[arg(long)]
+    force: bool,
+}
+
+impl Promote {
+    pub async fn run(self) -> Result<()> {
+        let session = self.connection.open()?;
+        let client = &session.client;
+        let node = &self.node;
+        let claim = claim_name(&self.claim);
+        let claim = client.get::<PersistentVolumeClaim>(&session.namespace, claim).await?;
+        let key = ObjectKey::from_object(&claim);
+        let name = claim.spec.and_then(|spec| spec.volume_name);
+        let name = name.with_context(|| format!("claim {key} has no volume yet"))?;
+        let volume = client.get::<PersistentVolume>("", &name).await?;
+        let is_bound = objects::claim_of(&volume).as_ref() == Some(&key);
+        ensure!(is_bound, "claim {key} is not bound to volume {name}");
+        let copies = Copies::of(&volume);
+        let copies = copies.with_context(|| format!("claim {key} has no replicated volume"))?;
+        if let Some(record) = promoted(&copies, node, self.force)? {
+            let is_lost = taints::is_unreachable(&client.get::<Node>("", node).await?);
+            ensure!(!is_lost, "node {node} is unreachable; start it first");
+            match write(client, &volume, record).await {
+                Err(error) if error.is_conflict() => {
+                    bail!("volume {name} has just changed; run the command again");
+                }
+                written => written?,
+            }
+            self.follow(client, &name).await?;
+        }
+        session.output.line(&format!("claim {key} uses its copy on node {node}"))
+    }
+
+    /// Waits until the node is the writer. A request that it does not follow is taken back, because
+    /// it would cost more writes later.
+    async fn follow(&self, client: &Client, name: &str) -> Result<()> {
+        let node = &self.node;
+        let deadline = Instant::now() + ANSWER_MAX;
+        let mut interruptions = signal(SignalKind::interrupt())?;
+        let mut is_interrupted = false;
+        loop {
+            is_interrupted |= timeout(INTERVAL, interruptions.recv()).await.is_ok();
+            let is_over = is_interrupted || Instant::now() >= deadline;
+            let volume = match client.get::<PersistentVolume>("", name).await {
+                Err(error) if error.is_transient() && !is_over => continue,
+                read => read.context(STILL_REQUESTED)?,
+            };
+            let copies = Copies::of(&volume).context("the volume's record is gone")?;
+            if copies.writer == node {
+                return Ok(());
+            }
+            ensure!(
+                copies.record.request.is_some(),
+                "node {} has gone on with its copy in the meantime; see `kontiki volume list`",
+                copies.writer
+            );
+            if is_over {
+                match write(client, &volume, Record { request: None, ..copies.record }).await {
+                    Err(error) if error.is_conflict() => {}
+                    written => {
+                        written.context(STILL_REQUESTED)?;
+                        ensure!(!is_interrupted, "interrupted; nothing has changed");
+                        bail!(
+                            "node {node} has not taken the volume, and nothing has changed. Its \
+                             copy may be half resynchronised, or its disk may fail; see its log"
+                        );
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Returns the record that lets `node` become the writer, or `None` if it is that already.
+fn promoted(copies: &Copies<'_>, node: &str, is_forced: bool) -> Result<Option<Record>> {
+    let Copies { writer, standby, record } = *copies;
+    ensure!(
+        node == writer || node == standby,
+        "node {node} has no copy; choose {writer} or {standby}"
+    );
+    let other = if node == writer { standby } else { writer };
+    ensure!(
+        is_forced || !copies.needs(other),
+        "the copy on {node} may lack writes that only the copy on {other} has. With --force, those \
+         are lost for good, and the copy on {other} is overwritten. To keep them, bring {other} back"
+    );
+    Ok(match copies.risk() {
+        // Neither node follows a request while the record may name the wrong writer.
+        Some(Risk::Unknown) => Some(Record {
+            writer: if node == writer { record.writer } else { record.writer.other() },
+            standby: Standby::NotReady,
+            request: None,
+            is_restored: false,
+        }),
+        _ if node == writer => None,
+        // The node takes the volume itself, and only if its copy is whole.
+        _ => Some(Record { request: Some(Request::Takeover), ..record }),
+    })
+}
+
+async fn write(client: &Client, volume: &PersistentVolume, record: Record) -> Result<(), Error> {
+    let stored = StoredRecord::read(volume).expect("the record was read before");
+    let patch = Patch::Merge(json!({"metadata": {
+        "uid": volume.uid(),
+        "resourceVersion": volume.metadata.resource_version,
+        "annotations": {RECORD: StoredRecord { record, ..stored }.encode_next()},
+    }}));
+    client.patch::<PersistentVolume>(&ObjectKey::from_object(volume), patch).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_replication::Side;
+
+    use super::*;
+
+    #[test]
+    fn copy_that_may_be_behind_is_promoted_only_by_force() {
+        let behind = StoredRecord::new(0).record;
+        let ready = Record { standby: Standby::Ready, ..behind };
+        let asked = |record| Ok(Some(Record { request: Some(Request::Takeover), ..record }));
+        for (record, node, is_forced, expected) in [
+            (ready, "a", false, Ok(None)),
+            (behind, "a", false, Ok(None)),
+            (ready, "b", false, asked(ready)),
+            (behind, "b", false, Err("lack writes that only the copy on a has")),
+            (behind, "b", true, asked(behind)),
+            (ready.restored(), "a", false, Err("lack writes that only the copy on b has")),
+            (ready.restored(), "a", true, Ok(Some(behind))),
+            (ready.restored(), "b", true, Ok(Some(Record { writer: Side::Second, ..behind }))),
+            (ready, "c", true, Err("node c has no copy; choose a or b")),
+        ] {
+            let found = promoted(&Copies { writer: "a", standby: "b", record }, node, is_forced);
+            match expected {
+                Ok(expected) => assert_eq!(found.unwrap(), expected, "{record:?} {node}"),
+                Err(text) => assert!(found.unwrap_err().to_string().contains(text), "{text}"),
+            }
+        }
+    }
+}

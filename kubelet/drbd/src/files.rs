@@ -1,0 +1,167 @@
+//! The folder of a copy.
+//!
+//! ```text
+//! data       the volume's blocks
+//! metadata   DRBD's identifiers of histories, its activity log and its bitmap
+//! probe      one block, for tests of the disk
+//! ```
+
+use std::{
+    ffi::OsStr,
+    fs::{self, File},
+    io,
+    num::NonZeroU64,
+    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+};
+
+use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
+
+use crate::{Error, error::cannot, module};
+
+const MIB: u64 = 1 << 20;
+const PROBE: [u8; 4096] = [0; 4096];
+/// A bit of the bitmap stands for 4 KiB.
+const BYTES_PER_BITMAP_BYTE: u64 = 8 * 4096;
+
+/// What new files claim about their data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum History {
+    /// The volume is new and all zeros. Copies with the same number need no first
+    /// resynchronisation.
+    Begins(NonZeroU64),
+    /// The data has to come from the peer.
+    Unknown,
+}
+
+#[derive(Clone, Debug)]
+pub struct Files(PathBuf);
+
+impl Files {
+    pub fn new(directory: PathBuf) -> Files {
+        Files(directory)
+    }
+
+    pub(crate) fn data(&self) -> PathBuf {
+        self.0.join("data")
+    }
+
+    pub(crate) fn metadata(&self) -> PathBuf {
+        self.0.join("metadata")
+    }
+
+    /// Makes the folder unless it exists. It gets its name only when it is complete.
+    pub fn ensure(&self, size: u64, history: History) -> Result<(), Error> {
+        let failed = || cannot(format!("make a copy of {size} bytes in {}", self.0.display()));
+        if self.0.try_exists().map_err(failed())? {
+            return Ok(());
+        }
+        let next = Files(self.0.with_added_extension("next"));
+        let filled = next.allocate(size).map_err(failed()).and_then(|()| next.label(size, history));
+        if filled.is_err() {
+            // A failed allocation keeps what it has got, which may be the rest of the disk.
+            let _ = remove_folder(&next.0);
+        }
+        filled?;
+        kontiki_base::fs::rename(&next.0, &self.0).map_err(failed())
+    }
+
+    fn allocate(&self, size: u64) -> io::Result<()> {
+        remove_folder(&self.0)?;
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+        let disk = rustix::fs::statvfs(&self.0)?;
+        if size > disk.f_bavail.saturating_mul(disk.f_frsize) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        allocate(&self.data(), size)?;
+        allocate(&self.metadata(), (size / BYTES_PER_BITMAP_BYTE).next_multiple_of(MIB) + MIB)?;
+        allocate(&self.0.join("probe"), PROBE.len() as u64)?;
+        // The folders above may be new as well.
+        self.0.ancestors().take(4).try_for_each(kontiki_base::fs::sync_directory)
+    }
+
+    fn label(&self, size: u64, history: History) -> Result<(), Error> {
+        self.change_metadata(&["create-md"])?;
+        let History::Begins(number) = history else { return Ok(()) };
+        // The lowest bit marks a primary, and small numbers have special meanings. The two flags
+        // say that the data is consistent and up to date.
+        let identifier = (number.get() | 1 << 63) & !1;
+        self.change_metadata(&["set-gi", &format!("{identifier:016X}:0:0:0:1:1")])?;
+        // The metadata begins with the size that the copies have agreed on, in sectors. DRBD takes
+        // all blocks beyond it for different.
+        let metadata = File::options().write(true).open(self.metadata());
+        let written = metadata.and_then(|file| file.write_all_at(&(size / 512).to_be_bytes(), 0));
+        written.map_err(cannot(format!("write {}", self.metadata().display())))
+    }
+
+    /// Marks the places that were being written at a crash. DRBD attaches no disk without this.
+    pub(crate) fn apply_activity_log(&self) -> Result<(), Error> {
+        self.change_metadata(&["apply-al"])
+    }
+
+    fn change_metadata(&self, command: &[&str]) -> Result<(), Error> {
+        let file = self.metadata();
+        let mut arguments = Vec::from(["--force", "-", "v08"].map(OsStr::new));
+        arguments.extend([file.as_os_str(), OsStr::new("flex-external")]);
+        arguments.extend(command.iter().map(OsStr::new));
+        module::run("drbdmeta", &arguments)
+    }
+
+    /// Writes a block to the disk.
+    pub fn test_disk(&self) -> Result<(), Error> {
+        let path = self.0.join("probe");
+        let written = File::options().write(true).open(&path).and_then(|probe| {
+            probe.write_all_at(&PROBE, 0)?;
+            probe.sync_data()
+        });
+        written.map_err(cannot(format!("write {}", path.display())))
+    }
+
+    pub fn remove(&self) -> Result<(), Error> {
+        let failed = || cannot(format!("remove {}", self.0.display()));
+        // An interrupted removal must not leave a folder that looks complete.
+        let next = self.0.with_added_extension("next");
+        remove_folder(&next).map_err(failed())?;
+        match kontiki_base::fs::rename(&self.0, &next) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            renamed => renamed.and_then(|()| remove_folder(&next)).map_err(failed()),
+        }
+    }
+}
+
+/// Makes a file whose space is reserved and whose writes are synchronous.
+fn allocate(path: &Path, size: u64) -> io::Result<()> {
+    let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    fallocate(&file, FallocateFlags::empty(), 0, size)?;
+    ioctl_setflags(&file, ioctl_getflags(&file)? | IFlags::SYNC)?;
+    file.sync_all()
+}
+
+fn remove_folder(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_that_does_not_fit_leaves_nothing_and_an_existing_one_is_kept() {
+        let root = tempfile::tempdir().unwrap();
+        let files = Files::new(root.path().join("pvc-1"));
+        let error = files.ensure(1 << 60, History::Unknown).unwrap_err();
+        assert!(error.to_string().contains("a copy of 1152921504606846976 bytes"), "{error}");
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
+
+        fs::create_dir(&files.0).unwrap();
+        fs::write(files.data(), "rows").unwrap();
+        files.ensure(MIB, History::Unknown).unwrap();
+        assert_eq!(fs::read_to_string(files.data()).unwrap(), "rows");
+        files.remove().unwrap();
+        files.remove().unwrap();
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
+    }
+}
