@@ -167,7 +167,7 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
     run_if_enabled("host ports", |context| Box::pin(host_ports::follow(context)));
     run("out of memory", |context| Box::pin(oom_watcher::follow(context)));
     run("pod housekeeping", |context| Box::pin(housekeeping::resync_periodically(context)));
-    run("kubelet folder", |context| Box::pin(housekeeping::keep_folder_mounted(context)));
+    run("kubelet folder", |context| Box::pin(housekeeping::report_lost_mount(context)));
     run("log rotation", |context| Box::pin(log_rotation::follow(context)));
     run("container counts", |context| {
         Box::pin(housekeeping::count_containers_periodically(context))

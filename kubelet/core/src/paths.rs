@@ -41,11 +41,6 @@ impl Paths {
         self.data_dir.join("pods")
     }
 
-    /// A directory on the disk to which pods write. That may be another than the data directory's.
-    pub fn disk_of_pods(&self) -> PathBuf {
-        Some(self.pods()).filter(|pods| pods.exists()).unwrap_or_else(|| self.data_dir.clone())
-    }
-
     pub fn pod(&self, uid: &str) -> PathBuf {
         self.pods().join(uid)
     }

@@ -122,7 +122,7 @@ impl Context {
         let well_known = options.well_known_dir.as_deref();
         let plugin_root =
             volumes::prepare_plugin_root(data_dir, well_known, options.may_mount_well_known_dir);
-        let machine = Machine::read(&paths.disk_of_pods());
+        let machine = Machine::read(data_dir);
         let devices = DeviceManager::open(plugin_root.join("device-plugins"), node.clone());
         let gc = GcPolicy {
             high_threshold_percent: options.image_gc_high_threshold_percent,

@@ -63,25 +63,26 @@ pub async fn resync_periodically(context: Arc<Context>) {
     }
 }
 
-/// Mounts the kubelet's folder again whenever it has been unmounted.
-pub async fn keep_folder_mounted(context: Arc<Context>) {
+/// Reports that the kubelet's folder has been unmounted.
+///
+/// The folder is not mounted again. The volumes of running pods went with it, and running drivers
+/// would publish into the former mount, so containers would start with empty directories.
+pub async fn report_lost_mount(context: Arc<Context>) {
     let Some(well_known) = &context.options.well_known_dir else { return };
-    let mut has_warned = false;
+    let mut was_lost = false;
     loop {
         sleep(MOUNT_INTERVAL).await;
         let data_dir = context.options.data_dir.clone();
         let path = well_known.clone();
-        let restoring = spawn_blocking(move || plugin_folder::restore_mount(&data_dir, &path));
-        let Ok(outcome) = restoring.await else { return };
-        let path = well_known.display();
-        match &outcome {
-            Ok(true) => tracing::warn!("{path} was unmounted, and is mounted again"),
-            Err(error) if !has_warned => {
-                tracing::warn!("{path} no longer shows this node's pods: {error}");
-            }
-            _ => {}
+        let check = spawn_blocking(move || plugin_folder::has_lost_mount(&data_dir, &path));
+        let is_lost = check.await.unwrap_or_default();
+        if is_lost && !was_lost {
+            tracing::error!(
+                "{} was unmounted or covered, so containers cannot start; reboot this node",
+                well_known.display()
+            );
         }
-        has_warned = outcome.is_err();
+        was_lost = is_lost;
     }
 }
 

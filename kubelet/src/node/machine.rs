@@ -30,8 +30,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Reads the facts of this machine. Pods write to the file system of `directory`.
-    pub fn read(directory: &Path) -> Machine {
+    /// Reads the facts of this machine. Pods write to the file system of `data_dir`.
+    pub fn read(data_dir: &Path) -> Machine {
         let text = |path: &str| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let machine_id = text("/etc/machine-id");
@@ -39,7 +39,7 @@ impl Machine {
         Machine {
             cpus: u32::try_from(cpus).unwrap_or(u32::MAX),
             memory: total_memory(&text("/proc/meminfo")).unwrap_or(0),
-            disk: disk_usage::file_system(directory).map_or(0, |(bytes, _)| bytes.capacity),
+            disk: disk_usage::file_system(data_dir).map_or(0, |(bytes, _)| bytes.capacity),
             kernel_version: text("/proc/sys/kernel/osrelease"),
             os_image: os_image(&text("/etc/os-release")).unwrap_or_else(|| "Linux".to_owned()),
             boot_id: text("/proc/sys/kernel/random/boot_id"),

@@ -67,7 +67,7 @@ async fn measure(context: &Context, usage: &Usage) -> DiskUsage {
     }
     DiskUsage {
         at: Timestamp::now(),
-        node: file_system(&paths.disk_of_pods(), None),
+        node: file_system(&context.options.data_dir, None),
         images: images(context).await,
         layers: layers(context).await,
         logs,

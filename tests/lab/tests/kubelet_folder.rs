@@ -43,7 +43,7 @@ fn pods_are_mounted_at_the_usual_path_and_move_with_the_data_folder() -> Result<
 
 async fn run(cluster: &Cluster) -> Result<()> {
     let worker = first_start_keeps_settings(cluster).await?;
-    links_resolve_below_host_and_the_mount_returns(&worker).await?;
+    links_resolve_below_host(&worker).await?;
     early_files_and_mounts_stay_visible(&worker).await?;
     copy_replaces_its_original(&worker).await?;
     reset_removes_only_its_own(&worker).await?;
@@ -70,15 +70,12 @@ async fn first_start_keeps_settings(cluster: &Cluster) -> Result<Node<'_>> {
     Ok(worker)
 }
 
-async fn links_resolve_below_host_and_the_mount_returns(worker: &Node<'_>) -> Result<()> {
+async fn links_resolve_below_host(worker: &Node<'_>) -> Result<()> {
     let as_in_pod = format!(
         "mount --mkdir --rbind / /run/host; mount -t tmpfs empty /var/lib
         cat /run/host/var/lib/kontiki/kubelet/{SCRATCH}/file"
     );
-    worker.expect(&format!("unshare --mount sh -ec '{as_in_pod}'"), "kept")?;
-    worker.shell("umount --recursive --lazy /var/lib/kubelet")?;
-    let read = format!("cat /var/lib/kubelet/{SCRATCH}/file");
-    eventually("the mount is back", STEP_MAX, async || worker.expect(&read, "kept")).await
+    worker.expect(&format!("unshare --mount sh -ec '{as_in_pod}'"), "kept")
 }
 
 /// After a boot, `/etc/fstab` and other services come before the kubelet.
@@ -141,16 +138,10 @@ async fn disk_at_the_usual_path_stays(worker: &Node<'_>) -> Result<()> {
 /// The disk is empty, and open to all users.
 async fn disk_at_the_folder_is_used(worker: &Node<'_>) -> Result<()> {
     worker.reboot()?;
-    worker.shell("mount -t tmpfs -o size=2g disk /var/lib/copy/kubelet/root-dir")?;
+    worker.shell("mount -t tmpfs disk /var/lib/copy/kubelet/root-dir")?;
     worker.start().await?;
     worker.shell(HAS_DISK)?;
     worker.expect("cd /var/lib/kubelet; stat -c %a .; stat -c %a pods/* | uniq", "700 750")?;
-    let is_measured = async || {
-        let node = worker.cluster.kontiki(&["get", "node", WORKER, "--output=yaml"])?;
-        ensure!(node.contains("ephemeral-storage: 2097152Ki"), "{node}");
-        Ok(())
-    };
-    eventually("pods are offered the space of that disk", STEP_MAX, is_measured).await?;
 
     worker.shell("cd /var/lib/kubelet; touch config.json plugins/shop.jar")?;
     worker.cluster.stop_service(WORKER, STEP_MAX).await?;

@@ -14,8 +14,7 @@ use crate::node::{
 /// All signals now. `images` is a directory on the disk with the images.
 pub(super) fn observe(context: &Context, images: Option<&Path>) -> Observations {
     let text = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-    let (node_bytes, node_inodes) =
-        disk_usage::file_system(&context.options.paths().disk_of_pods()).ok().unzip();
+    let (node_bytes, node_inodes) = disk_usage::file_system(&context.options.data_dir).ok().unzip();
     let (image_bytes, image_inodes) =
         images.and_then(|path| disk_usage::file_system(path).ok()).unzip();
     let pids = pid_capacity()

@@ -178,6 +178,21 @@ mod tests {
     }
 
     #[test]
+    fn mount_counts_as_lost_only_if_the_links_of_the_folder_lead_to_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let known = directory.path().join("kubelet");
+        let data = directory.path().join("data");
+        fs::create_dir_all(data.join("root-dir/pods")).unwrap();
+        let relative = Path::new("../../..").join(known.strip_prefix("/").unwrap());
+        for (place, is_lost) in [(&*relative, true), (&known, true), (Path::new("root-dir"), false)]
+        {
+            symlink(place.join("pods"), data.join("pods")).unwrap();
+            assert_eq!(folder::has_lost_mount(&data, &known), is_lost, "{}", place.display());
+            fs::remove_file(data.join("pods")).unwrap();
+        }
+    }
+
+    #[test]
     fn links_of_an_administrator_stay_on_a_node_without_the_folder() {
         let directory = tempfile::tempdir().unwrap();
         let known = directory.path().join("kubelet");

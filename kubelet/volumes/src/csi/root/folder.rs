@@ -69,15 +69,11 @@ pub(super) fn mount(data_dir: &Path, well_known: &Path, may_begin: bool) -> io::
     link_entries(data_dir, well_known, &place).map(|()| true)
 }
 
-/// Mounts the folder again if somebody has unmounted it under a running kubelet, whose links would
-/// lead to the directory below. Returns whether it did.
-pub fn restore_mount(data_dir: &Path, well_known: &Path) -> io::Result<bool> {
+/// Returns whether the node's links lead to `well_known` although the folder is not mounted there.
+pub fn has_lost_mount(data_dir: &Path, well_known: &Path) -> bool {
     let is_expected = fs::read_link(data_dir.join("pods"))
         .is_ok_and(|target| leads_to(&target, &well_known.join("pods")));
-    if !is_expected || !has_folder(data_dir, well_known) || is_mounted(data_dir, well_known) {
-        return Ok(false);
-    }
-    mount_on_unused(data_dir, well_known, true).map(|()| true)
+    is_expected && has_folder(data_dir, well_known) && !is_mounted(data_dir, well_known)
 }
 
 /// Returns whether a link climbs to the root and then names `path`. It may climb any number of

@@ -110,13 +110,15 @@ impl Fault {
                 self.guest(role).monitor("system_reset")
             }
             Pause(role) => self.guest(role).monitor("stop"),
-            AgentKilled(role) => {
-                run(role, "systemctl kill -s KILL kontiki-agent; systemctl stop kontiki-agent")
-            }
+            AgentKilled(role) => run(
+                role,
+                "systemctl kill -s KILL kontiki-agent; systemctl stop kontiki-agent
+                systemctl reset-failed",
+            ),
             AgentBack(role) => run(role, "sleep 8; systemctl start kontiki-agent"),
             KilledInPromotion => run(
                 Standby,
-                "until [ -p /run/kontiki-drbd/kontiki-pvc-* ]; do sleep 0.02; done
+                "until [ -p /run/kontiki-drbd/kontiki-pvc-* ]; do sleep 0.1; done
                 systemctl kill -s KILL kontiki-agent; systemctl restart kontiki-agent",
             ),
             NoServer(role) => lan::cut_off(self.guest(role).address),
@@ -125,7 +127,8 @@ impl Fault {
             LinkCut => lan::set_isolated(true),
             LinkBack => {
                 lan::set_isolated(false)?;
-                let has_met = "until grep -q 'ro:Primary/Secondary' /proc/drbd; do :; done";
+                // Without the pause, the guest's clock would fall far behind its peer's.
+                let has_met = "until grep -q 'ro:Primary/Secondary' /proc/drbd; do sleep 0.2; done";
                 run(Writer, has_met)
             }
             WriterGoesOn => cluster.wait("the writer goes on alone", || {
