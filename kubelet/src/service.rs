@@ -11,8 +11,8 @@ use tokio::{sync::Notify, time::timeout};
 
 use crate::{
     node::{
-        context::Context, eviction, host_ports, housekeeping, lease, log_rotation, oom_watcher,
-        pinning, registration, runtime_startup, shutdown, work,
+        context::Context, eviction, folder, host_ports, housekeeping, lease, log_rotation,
+        oom_watcher, pinning, registration, runtime_startup, shutdown, work,
     },
     options::Options,
     pod::{
@@ -152,6 +152,7 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
     }
     context.fencing.set_cgroups(context.cgroups());
     context.volumes.set_cgroups(context.cgroups());
+    folder::stop_cut_off_pods(context).await;
     // Static pods have to be known before orphaned pods are removed.
     let manifests = StaticPods::open(context).await;
     sources::api::follow(context);
@@ -167,7 +168,7 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
     run_if_enabled("host ports", |context| Box::pin(host_ports::follow(context)));
     run("out of memory", |context| Box::pin(oom_watcher::follow(context)));
     run("pod housekeeping", |context| Box::pin(housekeeping::resync_periodically(context)));
-    run("kubelet folder", |context| Box::pin(housekeeping::report_lost_mount(context)));
+    run_if_enabled("kubelet folder", |context| Box::pin(folder::report_loss(context)));
     run("log rotation", |context| Box::pin(log_rotation::follow(context)));
     run("container counts", |context| {
         Box::pin(housekeeping::count_containers_periodically(context))

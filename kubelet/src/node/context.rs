@@ -48,6 +48,8 @@ pub struct Context {
     pub(crate) claims: Arc<ClaimManager>,
     pub(crate) pinning: Pinning,
     pub(crate) waiting_pods: WaitingPods,
+    /// Whether this start found `/var/lib/kubelet` without the node's folder, as after a boot.
+    pub(crate) was_folder_missing: bool,
     /// The cgroup driver, which is chosen when containerd starts and before any pod is handled.
     pub(crate) cgroup_driver: OnceLock<Driver>,
 }
@@ -120,6 +122,8 @@ impl Context {
         // The next step creates this entry. As a link, it leads nowhere after a boot.
         let is_new = paths.pods().symlink_metadata().is_err();
         let well_known = options.well_known_dir.as_deref();
+        let was_folder_missing =
+            well_known.is_some_and(|path| volumes::plugin_folder::has_lost_mount(data_dir, path));
         let plugin_root =
             volumes::prepare_plugin_root(data_dir, well_known, options.may_mount_well_known_dir);
         let machine = Machine::read(data_dir);
@@ -169,6 +173,7 @@ impl Context {
             claims: Arc::new(ClaimManager::open(paths.resource_claims(), node.clone())),
             pinning: Pinning::open(&options),
             waiting_pods: WaitingPods::default(),
+            was_folder_missing,
             cgroup_driver: OnceLock::new(),
             pod_runtime,
             options,

@@ -5,16 +5,12 @@ use std::{sync::Arc, time::Duration};
 use k8s_cri::v1 as cri;
 use kontiki_base::backoff::Backoff;
 use kontiki_kubelet_core::PodWorkers;
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use crate::{
     metrics,
     node::{cgroups, context::Context, orphaned_pods},
     runtime::{Runtime, events::Events},
-    volumes::plugin_folder,
 };
 
 /// How often all pods are synced without an event.
@@ -23,8 +19,6 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 const SECOND_RESYNC_DELAY: Duration = Duration::from_secs(2);
 /// How often containers are counted.
 const COUNT_INTERVAL: Duration = Duration::from_secs(10);
-/// How often the mount of the kubelet's folder is checked.
-const MOUNT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Dispatches containerd's events to the pod workers. After a reconnect all workers sync, because
 /// events may have been missed.
@@ -60,29 +54,6 @@ pub async fn resync_periodically(context: Arc<Context>) {
         cgroups::update_weights(&context).await;
         sleep(delay).await;
         delay = RESYNC_INTERVAL;
-    }
-}
-
-/// Reports that the kubelet's folder has been unmounted.
-///
-/// The folder is not mounted again. The volumes of running pods went with it, and running drivers
-/// would publish into the former mount, so containers would start with empty directories.
-pub async fn report_lost_mount(context: Arc<Context>) {
-    let Some(well_known) = &context.options.well_known_dir else { return };
-    let mut was_lost = false;
-    loop {
-        sleep(MOUNT_INTERVAL).await;
-        let data_dir = context.options.data_dir.clone();
-        let path = well_known.clone();
-        let check = spawn_blocking(move || plugin_folder::has_lost_mount(&data_dir, &path));
-        let is_lost = check.await.unwrap_or_default();
-        if is_lost && !was_lost {
-            tracing::error!(
-                "{} was unmounted or covered, so containers cannot start; reboot this node",
-                well_known.display()
-            );
-        }
-        was_lost = is_lost;
     }
 }
 

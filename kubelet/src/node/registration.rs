@@ -137,6 +137,9 @@ impl NodeStatusUpdater {
         {
             runtime.conditions = Err(RuntimeUnavailable::MissingController);
         }
+        if super::folder::is_lost(&context).await {
+            runtime.conditions = Err(RuntimeUnavailable::LostFolder);
+        }
         if context.state.is_shutting_down() {
             runtime.conditions = Err(RuntimeUnavailable::ShuttingDown);
         }

@@ -25,7 +25,7 @@ use kontiki_kubelet_core::{cancellable::Cancellable, labels, spec::PodExt};
 use self::error::Error;
 use crate::{
     metrics,
-    node::context::Context,
+    node::{context::Context, folder},
     options::Options,
     pod::{
         admission::{self, NodeFeatures, Rejection},
@@ -104,6 +104,9 @@ pub(super) async fn execute_on_machine(
         PodAction::Resize { .. } | PodAction::Collect { .. } => "update",
         _ => "kill",
     };
+    if kind == "create" && folder::is_lost(&pod_context.context).await {
+        return lost_folder();
+    }
     let started = tokio::time::Instant::now();
     // Box each future separately, so that an action allocates only the memory that it needs.
     let work = match action {
@@ -129,6 +132,10 @@ pub(super) async fn execute_on_machine(
     outcome
 }
 
+fn lost_folder() -> OperationResult {
+    OperationResult::Failed { reason: "FailedMount", message: folder::LOST.to_owned() }
+}
+
 /// Updates the volumes whose contents the kubelet writes.
 pub async fn refresh_volumes(pod_context: OperationContext) -> (Operation, OperationResult) {
     let outcome = pod_context.context.pod_runtime.refresh_volumes(&pod_context).await;
@@ -137,6 +144,9 @@ pub async fn refresh_volumes(pod_context: OperationContext) -> (Operation, Opera
 
 pub(super) async fn rewrite_volumes(pod_context: &OperationContext) -> OperationResult {
     let OperationContext { context, pod, mounted, cancellable, .. } = pod_context;
+    if folder::is_lost(context).await {
+        return lost_folder();
+    }
     match context.volumes.prepare(pod, &mounted.volumes, cancellable).await {
         Ok(mounted) => arm(context, pod, mounted).await,
         Err(errors) => failed_volumes(&errors),

@@ -44,6 +44,7 @@ fn pods_are_mounted_at_the_usual_path_and_move_with_the_data_folder() -> Result<
 async fn run(cluster: &Cluster) -> Result<()> {
     let worker = first_start_keeps_settings(cluster).await?;
     links_resolve_below_host(&worker).await?;
+    lost_mount_stops_the_node_and_a_restart_renews_its_pods(&worker).await?;
     early_files_and_mounts_stay_visible(&worker).await?;
     copy_replaces_its_original(&worker).await?;
     reset_removes_only_its_own(&worker).await?;
@@ -76,6 +77,26 @@ async fn links_resolve_below_host(worker: &Node<'_>) -> Result<()> {
         cat /run/host/var/lib/kontiki/kubelet/{SCRATCH}/file"
     );
     worker.expect(&format!("unshare --mount sh -ec '{as_in_pod}'"), "kept")
+}
+
+async fn lost_mount_stops_the_node_and_a_restart_renews_its_pods(worker: &Node<'_>) -> Result<()> {
+    let shows = async |words: &[&str], expected: &str| {
+        let output = worker.cluster.kontiki(words)?;
+        ensure!(output.contains(expected), "{output}");
+        Ok(())
+    };
+    let node = ["get", "node", WORKER, "--output=yaml"];
+    let pods = ["get", "pods", "--output=yaml"];
+    let is_running = async || worker.shell("pgrep demo-web");
+    eventually("the pod runs", STEP_MAX, is_running).await?;
+    worker.shell("umount --recursive --lazy /var/lib/kubelet; mkdir /var/lib/kubelet/pods")?;
+    let says_why = async || shows(&node, "was unmounted or covered").await;
+    eventually("the node says why it is not ready", STEP_MAX, says_why).await?;
+    worker.expect("ls /var/lib/kubelet/pods", "")?;
+    worker.cluster.stop_service(WORKER, STEP_MAX).await?;
+    worker.start().await?;
+    let is_renewed = async || shows(&pods, "restartCount: 1").await;
+    eventually("the pod has restarted", STEP_MAX, is_renewed).await
 }
 
 /// After a boot, `/etc/fstab` and other services come before the kubelet.

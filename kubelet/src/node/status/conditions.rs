@@ -30,6 +30,8 @@ pub enum RuntimeUnavailable {
     ShuttingDown,
     /// The runtime cannot start containers, because a cgroup controller is missing.
     MissingController,
+    /// No container may start, because the folder of the pods is not mounted any more.
+    LostFolder,
 }
 
 impl RuntimeUnavailable {
@@ -40,6 +42,7 @@ impl RuntimeUnavailable {
                 "container runtime status check may not have completed yet"
             }
             RuntimeUnavailable::Down => "container runtime is down",
+            RuntimeUnavailable::LostFolder => crate::node::folder::LOST,
             RuntimeUnavailable::ShuttingDown => "node is shutting down",
             RuntimeUnavailable::MissingController => {
                 "a required cgroup controller is missing; run `kontiki doctor` on the node"

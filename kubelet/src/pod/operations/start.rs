@@ -22,7 +22,7 @@ use crate::{
     logs::links,
     metrics,
     node::container_resources,
-    node::host_ports,
+    node::{folder, host_ports},
     pod::{
         create::{self, ImageUser, Isolation},
         lifecycle::Start,
@@ -108,6 +108,10 @@ async fn try_start(
     };
     if let Some(unstarted) = &start.replaces {
         context.runtime.remove_container(unstarted).await.map_err(created)?;
+    }
+    // The pull of the image may have taken minutes.
+    if folder::is_lost(context).await {
+        return Err(Failure::config(folder::LOST));
     }
     let recursive = create::needs_recursive_read_only(container);
     let isolation = isolation(context, pod, recursive).await.map_err(Failure::config)?;

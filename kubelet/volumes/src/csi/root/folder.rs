@@ -1,7 +1,7 @@
 //! A folder of the data directory that is mounted at the well-known path.
 //!
 //! The table of mounts then lists the volumes of pods where tools expect them, which a link cannot
-//! achieve. All files stay below the data directory, which has a link to each entry, so that its
+//! achieve. All files stay below the data directory, which has a link to each directory, so that its
 //! paths show the mounted volumes too.
 
 mod covered;
@@ -102,22 +102,17 @@ fn has_traces(data_dir: &Path, well_known: &Path) -> bool {
         || DIRECTORIES.iter().all(|name| is_own_entry_link(data_dir, well_known, name))
 }
 
-/// Points the links of the data directory to the entries in `place`, which may be relative to it.
+/// Points the links of the data directory to the directories in `place`, which is relative to it.
+/// The credentials get no link, because they are read in both places.
 fn link_entries(data_dir: &Path, well_known: &Path, place: &Path) -> io::Result<()> {
     for name in DIRECTORIES {
         fs::create_dir_all(data_dir.join(place).join(name))?;
-    }
-    for name in entries() {
         let link = data_dir.join(name);
         let target = place.join(name);
-        // `cp` refuses to write through a link that leads nowhere.
-        let is_wanted = !is_missing(&data_dir.join(&target));
-        if is_own_entry_link(data_dir, well_known, name)
-            && (!is_wanted || fs::read_link(&link)? != target)
-        {
+        if is_own_entry_link(data_dir, well_known, name) && fs::read_link(&link)? != target {
             fs::remove_file(&link)?;
         }
-        if is_wanted && is_missing(&link) {
+        if is_missing(&link) {
             symlink(target, link)?;
         }
     }

@@ -1,0 +1,69 @@
+//! What the kubelet does when somebody has unmounted or covered `/var/lib/kubelet`.
+//!
+//! The volumes of its pods went with that mount, so a container would start with empty directories.
+//! Mounting again does not help, because running drivers would publish into the former mount.
+
+use std::{sync::Arc, time::Duration};
+
+use futures::future::join_all;
+use k8s_cri::v1 as cri;
+use kontiki_base::backoff::Backoff;
+use tokio::{task::spawn_blocking, time::sleep};
+
+use crate::{node::context::Context, runtime::Error, volumes::plugin_folder};
+
+pub(crate) const LOST: &str = "/var/lib/kubelet was unmounted or covered; reboot the node";
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(crate) async fn is_lost(context: &Context) -> bool {
+    let Some(well_known) = context.options.well_known_dir.clone() else { return false };
+    let data_dir = context.options.data_dir.clone();
+    let check = spawn_blocking(move || plugin_folder::has_lost_mount(&data_dir, &well_known));
+    check.await.unwrap_or_default()
+}
+
+/// Logs a loss, and has the node's status written. Returns at once if there is no such folder.
+pub(crate) async fn report_loss(context: Arc<Context>) {
+    let mut was_lost = false;
+    while context.options.well_known_dir.is_some() {
+        sleep(CHECK_INTERVAL).await;
+        if is_lost(&context).await != was_lost {
+            was_lost = !was_lost;
+            context.node.status.request_update();
+            if was_lost {
+                tracing::error!("no container can start: {LOST}");
+            }
+        }
+    }
+}
+
+/// Stops the pods that still run with a mount which this start did not find, so that they begin
+/// anew. After a boot there are none.
+pub(crate) async fn stop_cut_off_pods(context: &Context) {
+    if !context.was_folder_missing {
+        return;
+    }
+    let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
+    while let Err(error) = stop_all(context).await {
+        backoff.failed("stop the pods of a lost mount", error.message()).await;
+    }
+}
+
+async fn stop_all(context: &Context) -> Result<(), Error> {
+    let mut sandboxes = context.runtime.sandboxes(None).await?;
+    let paths = context.options.paths();
+    // An external containerd may run the pods of others too.
+    sandboxes.retain(|sandbox| {
+        sandbox.state() == cri::PodSandboxState::SandboxReady
+            && sandbox.metadata.as_ref().is_some_and(|pod| paths.pod(&pod.uid).exists())
+    });
+    if !sandboxes.is_empty() {
+        tracing::warn!("restarting all pods, because /var/lib/kubelet was unmounted under them");
+    }
+    let stops = sandboxes.iter().map(|sandbox| context.runtime.stop_pod_sandbox(&sandbox.id));
+    // A network plugin that is itself a pod fails the end of a stop, after the containers are gone.
+    for error in join_all(stops).await.into_iter().filter_map(Result::err) {
+        tracing::warn!("cannot stop a pod of a lost mount: {}", error.message());
+    }
+    Ok(())
+}
