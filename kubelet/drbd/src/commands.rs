@@ -28,6 +28,7 @@ enum Command {
 }
 
 const NO_MINOR: u32 = u32::MAX;
+const HELD_OPEN: i32 = -12;
 const NO_ERROR: i32 = 101;
 const UNKNOWN_RESOURCE: i32 = 158;
 const MINOR_EXISTS: i32 = 161;
@@ -65,6 +66,7 @@ fn send(command: Command, minor: u32, attributes: &Attributes) -> Result<(), Err
     // Changes of state answer with small positive codes if they succeed.
     match reply.map_err(cannot(format!("send {command:?} to DRBD")))?.code {
         1..=NO_ERROR => Ok(()),
+        HELD_OPEN => Err(Error::HeldOpen),
         code => Err(Error::Refused { command: format!("{command:?}"), code }),
     }
 }

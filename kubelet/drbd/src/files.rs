@@ -24,6 +24,8 @@ const PROBE: [u8; 4096] = [0; 4096];
 /// A bit of the bitmap stands for 4 KiB.
 const BYTES_PER_BITMAP_BYTE: u64 = 8 * 4096;
 
+type CheckRoom = fn(&Path, u64) -> io::Result<()>;
+
 /// What new files claim about their data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum History {
@@ -50,14 +52,18 @@ impl Files {
         self.0.join("metadata")
     }
 
-    /// Makes the folder unless it exists. It gets its name only when it is complete.
-    pub fn ensure(&self, size: u64, history: History) -> Result<(), Error> {
+    /// Makes the folder unless it exists. It gets its name only when it is complete. `check_room`
+    /// fails unless a directory has room for so many bytes.
+    pub fn ensure(&self, size: u64, history: History, check_room: CheckRoom) -> Result<(), Error> {
         let failed = || cannot(format!("make a copy of {size} bytes in {}", self.0.display()));
         if self.0.try_exists().map_err(failed())? {
             return Ok(());
         }
         let next = Files(self.0.with_added_extension("next"));
-        let filled = next.allocate(size).map_err(failed()).and_then(|()| next.label(size, history));
+        let filled = next
+            .allocate(size, check_room)
+            .map_err(failed())
+            .and_then(|()| next.label(size, history));
         if filled.is_err() {
             // A failed allocation keeps what it has got, which may be the rest of the disk.
             let _ = remove_folder(&next.0);
@@ -66,13 +72,10 @@ impl Files {
         kontiki_base::fs::rename(&next.0, &self.0).map_err(failed())
     }
 
-    fn allocate(&self, size: u64) -> io::Result<()> {
+    fn allocate(&self, size: u64, check_room: CheckRoom) -> io::Result<()> {
         remove_folder(&self.0)?;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
-        let disk = rustix::fs::statvfs(&self.0)?;
-        if size > disk.f_bavail.saturating_mul(disk.f_frsize) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
+        check_room(&self.0, size)?;
         allocate(&self.data(), size)?;
         allocate(&self.metadata(), (size / BYTES_PER_BITMAP_BYTE).next_multiple_of(MIB) + MIB)?;
         allocate(&self.0.join("probe"), PROBE.len() as u64)?;
@@ -152,13 +155,14 @@ mod tests {
     fn copy_that_does_not_fit_leaves_nothing_and_an_existing_one_is_kept() {
         let root = tempfile::tempdir().unwrap();
         let files = Files::new(root.path().join("pvc-1"));
-        let error = files.ensure(1 << 60, History::Unknown).unwrap_err();
-        assert!(error.to_string().contains("a copy of 1152921504606846976 bytes"), "{error}");
+        let no_room: CheckRoom = |_, _| Err(io::ErrorKind::StorageFull.into());
+        let error = files.ensure(MIB, History::Unknown, no_room).unwrap_err();
+        assert!(error.to_string().contains("a copy of 1048576 bytes"), "{error}");
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
 
         fs::create_dir(&files.0).unwrap();
         fs::write(files.data(), "rows").unwrap();
-        files.ensure(MIB, History::Unknown).unwrap();
+        files.ensure(MIB, History::Unknown, no_room).unwrap();
         assert_eq!(fs::read_to_string(files.data()).unwrap(), "rows");
         files.remove().unwrap();
         files.remove().unwrap();

@@ -51,6 +51,9 @@ impl Copies<'_> {
     pub fn problem(&self) -> Option<String> {
         let Copies { writer, standby, .. } = self;
         self.risk().map(|risk| match risk {
+            Risk::Behind if self.record.request.is_some() => {
+                format!("the copy on {standby} is not current, and is to take over by force")
+            }
             Risk::Behind => format!("the copy on {standby} is not current"),
             Risk::Unknown => {
                 format!("the copies on {writer} and {standby} have not met since a restore")

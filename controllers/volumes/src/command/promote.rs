@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use futures::future::select_all;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 use kontiki_api::{Object, replicated_volumes::RECORD, taints};
 use kontiki_client::{Client, Error, ObjectKey, Patch};
@@ -21,7 +22,8 @@ use crate::objects;
 /// How long the node has to take the volume.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 const INTERVAL: Duration = Duration::from_millis(500);
-const STILL_REQUESTED: &str = "the node may still take the volume; see `kontiki volume list`";
+const STILL_REQUESTED: &str =
+    "the node may still take the volume; to prevent that, promote the other node";
 
 #[derive(Args, Debug)]
 pub struct Promote {
@@ -60,6 +62,12 @@ impl Promote {
                 }
                 written => written?,
             }
+            if copies.record.is_restored {
+                return session.output.line(&format!(
+                    "claim {key} is given to node {node}; if no pod starts there, its copy is not \
+                     whole, and the other one has to be promoted"
+                ));
+            }
             self.follow(client, &name).await?;
         }
         session.output.line(&format!("claim {key} uses its copy on node {node}"))
@@ -70,10 +78,12 @@ impl Promote {
     async fn follow(&self, client: &Client, name: &str) -> Result<()> {
         let node = &self.node;
         let deadline = Instant::now() + ANSWER_MAX;
-        let mut interruptions = signal(SignalKind::interrupt())?;
+        let kinds = [SignalKind::hangup(), SignalKind::interrupt(), SignalKind::terminate()];
+        let mut signals = kinds.map(signal).into_iter().collect::<Result<Vec<_>, _>>()?;
         let mut is_interrupted = false;
         loop {
-            is_interrupted |= timeout(INTERVAL, interruptions.recv()).await.is_ok();
+            let any_signal = select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv())));
+            is_interrupted |= timeout(INTERVAL, any_signal).await.is_ok();
             let is_over = is_interrupted || Instant::now() >= deadline;
             let volume = match client.get::<PersistentVolume>("", name).await {
                 Err(error) if error.is_transient() && !is_over => continue,
@@ -116,7 +126,8 @@ fn promoted(copies: &Copies<'_>, node: &str, is_forced: bool) -> Result<Option<R
     ensure!(
         is_forced || !copies.needs(other),
         "the copy on {node} may lack writes that only the copy on {other} has. With --force, those \
-         are lost for good, and the copy on {other} is overwritten. To keep them, bring {other} back"
+         are lost for good, and the copy on {other} is overwritten. To keep them, bring {other} back. \
+         Otherwise switch it off first if it is unreachable: its pod may still accept writes"
     );
     Ok(match copies.risk() {
         // Neither node follows a request while the record may name the wrong writer.
@@ -126,7 +137,7 @@ fn promoted(copies: &Copies<'_>, node: &str, is_forced: bool) -> Result<Option<R
             request: None,
             is_restored: false,
         }),
-        _ if node == writer => None,
+        _ if node == writer => record.request.map(|_| Record { request: None, ..record }),
         // The node takes the volume itself, and only if its copy is whole.
         _ => Some(Record { request: Some(Request::Takeover), ..record }),
     })
@@ -156,6 +167,7 @@ mod tests {
         for (record, node, is_forced, expected) in [
             (ready, "a", false, Ok(None)),
             (behind, "a", false, Ok(None)),
+            (Record { request: Some(Request::Takeover), ..behind }, "a", false, Ok(Some(behind))),
             (ready, "b", false, asked(ready)),
             (behind, "b", false, Err("lack writes that only the copy on a has")),
             (behind, "b", true, asked(behind)),

@@ -30,13 +30,15 @@ use super::{
 };
 use crate::{
     Error, VolumeManager, in_background,
-    local::{plan, sync::drop_finalizer},
+    local::{plan, space, sync::drop_finalizer},
 };
 
 /// How often the kernel is looked at. It has no event for a disk that completes nothing.
 const TICK: Duration = Duration::from_millis(500);
 /// How often a record that seems unchanged is read, because a restore changes what it means.
 const READ_INTERVAL: Duration = Duration::from_secs(30);
+/// So many refused demotions take about half a minute, and are not reported.
+const QUIET_DEMOTIONS: u32 = 10;
 
 struct Keeper<'a> {
     manager: &'a VolumeManager,
@@ -244,7 +246,7 @@ impl Keeper<'_> {
         let number = NonZeroU64::new(u64::from_le_bytes([a, b, c, d, e, f, g, h]));
         let history = History::Begins(number.unwrap_or(NonZeroU64::MIN));
         let files = self.files.clone();
-        blocking(move || files.ensure(size, history)).await?;
+        blocking(move || files.ensure(size, history, space::check)).await?;
         let mut stored = snapshot.stored.clone();
         let port = link::choose_port(self.manager, self.store, &self.name)?;
         stored.ports[snapshot.side as usize] = Some(port);
@@ -298,7 +300,8 @@ impl Keeper<'_> {
             // The other node or the leader was quicker.
             Error::Api(error) if error.is_conflict() => return,
             // The mounts of pods that have ended go away in a moment.
-            Error::Drbd(error) if error.is_held_open() => {}
+            Error::Drbd(kontiki_kubelet_drbd::Error::HeldOpen)
+                if self.backoff.failures() < QUIET_DEMOTIONS => {}
             _ if self.gate.set_problem(Some(problem.clone())) => {
                 tracing::warn!(volume = self.name, "replicated volume: {problem}");
             }

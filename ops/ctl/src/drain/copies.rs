@@ -3,8 +3,9 @@
 use anyhow::Result;
 use kontiki_api::{
     Object,
-    k8s_openapi::api::core::v1::PersistentVolume,
+    k8s_openapi::api::core::v1::{Node, PersistentVolume},
     replicated_volumes::{NODE_NAME_MAX, copy_key},
+    taints,
 };
 use kontiki_client::ListOptions;
 use kontiki_command::{render::printable, session::Session};
@@ -48,9 +49,30 @@ pub(super) async fn find_obstacle(
         Err(error) if error.is_forbidden() => return Ok(None),
         listed => listed?.items,
     };
-    Ok(volumes.iter().find_map(|volume| {
-        let problem = Copies::of(volume).filter(|copies| copies.needs(node))?.problem()?;
-        let name = volume.name();
-        Some(printable(&format!("volume {name}: {problem}; --disable-eviction does not wait")))
-    }))
+    for volume in &volumes {
+        if let Some(problem) = find_problem(session, volume, node).await? {
+            let name = volume.name();
+            let obstacle = format!("volume {name}: {problem}; --disable-eviction does not wait");
+            return Ok(Some(printable(&obstacle)));
+        }
+    }
+    Ok(None)
+}
+
+async fn find_problem(
+    session: &Session,
+    volume: &PersistentVolume,
+    node: &str,
+) -> Result<Option<String>, kontiki_client::Error> {
+    let Some(copies) = Copies::of(volume) else {
+        return Ok(Some("the record of its copies is damaged".to_owned()));
+    };
+    if copies.writer == node || copies.risk().is_some() {
+        return Ok(copies.problem().filter(|_| copies.needs(node)));
+    }
+    // The record calls both copies current until this one has taken over.
+    let writer = session.client.find::<Node>("", copies.writer).await?;
+    let is_lost = writer.is_none_or(|writer| taints::is_unreachable(&writer));
+    Ok((is_lost || copies.record.request.is_some())
+        .then(|| format!("the copy on {} may be lost", copies.writer)))
 }

@@ -9,8 +9,13 @@ use kontiki_kubelet_drbd::{Resource, Status, handler};
 
 use super::layout::Layout;
 
-/// Ends all pods at once if one of them may wait for a held write.
-pub(super) fn end_held_pods(layout: &Layout) -> Result<()> {
+/// Lets the errors of failing disks pass, and ends all pods at once if one may wait for a held write.
+pub(super) fn end_holds(layout: &Layout) -> Result<()> {
+    // DRBD cannot disconnect while an access is held. These copies will never take over, so it does
+    // no harm that the peer may acknowledge what they lack.
+    for volume in layout.copies() {
+        Resource::new(&volume).pass_errors()?;
+    }
     if writers(layout)?.iter().any(|(_, _, status)| status.is_suspended) {
         kill_pods(&layout.pods).context("cannot kill the pods")?;
         drop_disks(layout)?;
@@ -21,8 +26,9 @@ pub(super) fn end_held_pods(layout: &Layout) -> Result<()> {
 /// Lets every access fail, so that no unmount can wait. No pod may be left.
 pub(super) fn drop_disks(layout: &Layout) -> Result<()> {
     for (resource, minor, _) in writers(layout)? {
-        let dropped = resource.drop_disk(minor).and_then(|()| resource.pass_errors());
-        dropped.with_context(|| format!("cannot stop the device {}", resource.name))?;
+        resource
+            .drop_disk(minor)
+            .with_context(|| format!("cannot stop the device {}", resource.name))?;
     }
     Ok(())
 }

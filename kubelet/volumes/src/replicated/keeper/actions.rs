@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{Keeper, blocking};
 use crate::{
     Error, file_access, in_background,
-    local::plan,
+    local::{plan, space},
     replicated::{processes, record::Snapshot},
 };
 
@@ -124,7 +124,7 @@ impl Keeper<'_> {
         let handler = self.manager.options.paths.drbd_handler();
         let attaching = on_files(self.folder(), move |files| {
             resource.remove()?;
-            files.ensure(size, History::Unknown)?;
+            files.ensure(size, History::Unknown, space::check)?;
             files.test_disk()?;
             let minor = resource.create(&handler)?;
             resource.attach(minor, files).map(|()| minor)

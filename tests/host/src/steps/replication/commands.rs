@@ -59,7 +59,8 @@ fn promote_by_force(cluster: &Cluster) -> Result<()> {
 
     roles.inflict(cluster, PowerCut(Writer))?;
     kontiki(&format!("{promote} --force"))?;
-    ensure!(lost.verify(cluster, standby).is_err(), "the copy was not behind");
+    let verdict = format!("{:?}", lost.verify(cluster, standby));
+    ensure!(verdict.contains("acknowledged rows are lost"), "the copy was not behind: {verdict}");
     kept.under_writes(|| kept.wait_for_rows(cluster, standby))?;
     roles.heal()?;
     let survivor = wait_until_healed(cluster)?;

@@ -13,7 +13,7 @@ use crate::{
     lan,
 };
 
-const CHATTR: &str =
+pub(super) const CHATTR: &str =
     "LD_LIBRARY_PATH=/srv/layers/drbd/usr/lib/x86_64-linux-gnu /srv/layers/drbd/usr/bin/chattr";
 
 /// A guest, by what it is before the fault.
@@ -55,7 +55,7 @@ pub(super) const KINDS: [(&[Harm], Option<Role>); 17] = [
     (&[DiskFails(Writer)], Some(Standby)),
     (&[DiskFails(Standby)], Some(Writer)),
     (&[PodMoves], Some(Standby)),
-    (&[NoServer(Writer), NoServer(Standby), AgentKilled(Writer)], None),
+    (&[NoServer(Writer), NoServer(Standby), AgentKilled(Writer)], Some(Writer)),
     (&[AgentKilled(Writer), LinkCut, AgentBack(Writer)], None),
     (&[PowerCut(Writer), PowerCut(Standby)], None),
     (&[LinkCut, WriterGoesOn, LinkBack, PowerCut(Writer)], None),

@@ -4,7 +4,8 @@ use anyhow::{Result, ensure};
 
 use super::{
     COPIES, MANIFEST,
-    faults::{Fault, Role},
+    faults::{CHATTR, Fault, Harm, Role},
+    ledger::Ledger,
     wait_until_healed,
 };
 use crate::{
@@ -55,8 +56,14 @@ fn claim_is_deleted(cluster: &Cluster) -> Result<()> {
 fn nodes_are_reset(cluster: &Cluster) -> Result<()> {
     apply(MANIFEST)?;
     let roles = Fault::new(0, wait_until_healed(cluster)?);
-    // Without its agent, the writer holds its writes once the standby is gone.
-    roles.writer.run("systemctl stop kontiki-agent")?;
+    // Without agents, the writer holds its writes and the standby its errors for good.
+    let standby = roles.guest(Role::Standby);
+    GUESTS.iter().try_for_each(|guest| guest.run("systemctl stop kontiki-agent").map(drop))?;
+    Ledger::open(cluster, roles.writer)?.under_writes(|| {
+        roles.inflict(cluster, Harm::DiskFails(Role::Standby))?;
+        cluster.wait("writes are held", || roles.writer.run("grep ' s' /proc/drbd | grep cs:"))
+    })?;
+    standby.run(&format!("dmesg | grep 'Failing path'; {CHATTR} -i {COPIES}/*/*"))?;
     for guest in [Role::Standby, Role::Writer].map(|role| roles.guest(role)) {
         installation::uninstall(cluster, guest)?;
         let handler = "cat /sys/module/drbd/parameters/usermode_helper";
