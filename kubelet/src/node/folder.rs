@@ -8,12 +8,15 @@ use std::{sync::Arc, time::Duration};
 use futures::future::join_all;
 use k8s_cri::v1 as cri;
 use kontiki_base::backoff::Backoff;
+use kontiki_kubelet_core::{labels, spec::DEFAULT_GRACE_PERIOD};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{node::context::Context, runtime::Error, volumes::plugin_folder};
 
 pub(crate) const LOST: &str = "/var/lib/kubelet was unmounted or covered; reboot the node";
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// No pod of the node starts while the others are being stopped.
+const GRACE_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) async fn is_lost(context: &Context) -> bool {
     let Some(well_known) = context.options.well_known_dir.clone() else { return false };
@@ -58,8 +61,18 @@ async fn stop_all(context: &Context) -> Result<(), Error> {
             && sandbox.metadata.as_ref().is_some_and(|pod| paths.pod(&pod.uid).exists())
     });
     if !sandboxes.is_empty() {
-        tracing::warn!("restarting all pods, because /var/lib/kubelet was unmounted under them");
+        tracing::warn!("stopping all pods, because /var/lib/kubelet was unmounted under them");
     }
+    let containers = context.runtime.containers(None).await?;
+    let gentle_stops = containers.iter().filter_map(|container| {
+        let sandbox = sandboxes.iter().find(|sandbox| sandbox.id == container.pod_sandbox_id)?;
+        let seconds =
+            sandbox.annotations.get(labels::GRACE_PERIOD).and_then(|text| text.parse().ok());
+        let grace = seconds.map_or(DEFAULT_GRACE_PERIOD, Duration::from_secs);
+        Some(context.runtime.stop_container(&container.id, grace.min(GRACE_MAX)))
+    });
+    // Containers that fail to stop are killed with their sandbox.
+    join_all(gentle_stops).await;
     let stops = sandboxes.iter().map(|sandbox| context.runtime.stop_pod_sandbox(&sandbox.id));
     // A network plugin that is itself a pod fails the end of a stop, after the containers are gone.
     for error in join_all(stops).await.into_iter().filter_map(Result::err) {

@@ -104,7 +104,8 @@ pub(super) async fn execute_on_machine(
         PodAction::Resize { .. } | PodAction::Collect { .. } => "update",
         _ => "kill",
     };
-    if kind == "create" && folder::is_lost(&pod_context.context).await {
+    let needs_folder = kind == "create" || matches!(action, PodAction::ReleaseVolumes);
+    if needs_folder && folder::is_lost(&pod_context.context).await {
         return lost_folder();
     }
     let started = tokio::time::Instant::now();

@@ -258,6 +258,23 @@ async fn data_of_a_local_volume_survives_container_pod_agent_and_reboot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn container_does_not_start_on_the_directory_below_an_unmounted_volume() {
+    let node = TestNode::start("unmounted").await;
+    let api = node.api.clone();
+    provision(&node, "pvc-1", "Filesystem");
+    let path = pod(&node, "default", "web", web("pvc-1"));
+    let ip = pod_ip(&api.wait("the pod", |api| ready(api, &path)).await);
+    let mounts = filesystem::mounts_below(&node.dir().join("pods")).unwrap();
+    let volume = mounts.iter().find(|mount| mount.path.ends_with("pvc-1")).unwrap();
+    host("umount", &["--lazy", volume.path.to_str().unwrap()]);
+    node.http(&ip, "/exit/3").await;
+    let says_why = |pod: &Value| pod["status"].to_string().contains("was unmounted on the node");
+    api.wait("the pod to say why it waits", |api| api.get(&path).filter(says_why)).await;
+    delete(&node, &[&path]).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn block_volume_is_a_device_and_missing_data_is_an_error() {
     let node = TestNode::start("block").await;
     let api = node.api.clone();

@@ -43,6 +43,15 @@ impl VolumeManager {
         Ok(MountedVolumes { volumes: BTreeMap::new(), refresh_at })
     }
 
+    /// Returns whether a pod's volume was mounted at its set-up, and is no longer. A container would
+    /// get the empty directory below it.
+    pub async fn is_unmounted(&self, uid: &str, name: &str) -> bool {
+        let record = self.storage.get(uid, name).map(|known| known.record);
+        let mounted = record.filter(|record| record.is_mounted && !record.volume.is_block());
+        let Some(ready) = mounted.and_then(|record| record.ready) else { return false };
+        matches!(in_background(move || filesystem::is_mount_point(&ready.path)).await, Ok(false))
+    }
+
     /// Removes all volumes of a pod whose containers have exited, but not its other files.
     pub async fn release(&self, uid: &str) -> Result<(), Error> {
         let paths = &self.options.paths;

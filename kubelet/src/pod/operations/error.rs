@@ -20,6 +20,8 @@ pub(crate) enum Error {
     SelinuxDisabled,
     #[error("failed to prepare subPath for volumeMount {volume:?} of container {container:?}")]
     SubPath { volume: String, container: String },
+    #[error("the volume {0:?} was unmounted on the node; delete the pod, or reboot the node")]
+    Unmounted(String),
     #[error("unable to create nested volume mountpoints")]
     NestedMountPoint(#[source] io::Error),
     #[error("cannot restore the addresses in {directory}")]

@@ -30,6 +30,11 @@ pub(super) async fn set_up(
     planned: Vec<PlannedMount>,
 ) -> Result<Vec<cri::Mount>, Error> {
     let OperationContext { context, pod, mounted, .. } = pod_context;
+    for used in container.volume_mounts.iter().flatten() {
+        if context.volumes.is_unmounted(pod.uid(), &used.name).await {
+            return Err(Error::Unmounted(used.name.clone()));
+        }
+    }
     let below = context.options.paths().sub_paths(pod.uid());
     let mut mounts = Vec::new();
     for PlannedMount { mut mount, sub_path: part } in planned {
