@@ -13,6 +13,7 @@ use std::{
     num::NonZeroU64,
     os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
+    sync::Mutex,
 };
 
 use rustix::fs::{FallocateFlags, IFlags, fallocate, ioctl_getflags, ioctl_setflags};
@@ -73,10 +74,14 @@ impl Files {
     }
 
     fn allocate(&self, size: u64, check_room: CheckRoom) -> io::Result<()> {
+        // Two copies must not count on the same free space.
+        static ALLOCATING: Mutex<()> = Mutex::new(());
         remove_folder(&self.0)?;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+        let allocating = ALLOCATING.lock();
         check_room(&self.0, size)?;
         allocate(&self.data(), size)?;
+        drop(allocating);
         allocate(&self.metadata(), (size / BYTES_PER_BITMAP_BYTE).next_multiple_of(MIB) + MIB)?;
         allocate(&self.0.join("probe"), PROBE.len() as u64)?;
         // The folders above may be new as well.

@@ -1,11 +1,12 @@
 //! The DRBD resource of a copy, with the layers below it. Each operation can be repeated.
 
-use std::{fs, ops::Range, path::Path, sync::Mutex};
+use std::{fs, ops::Range, path::Path, sync::Mutex, thread, time::Duration};
 
 use crate::{Error, Files, Layers, Link, Status, commands, error::cannot, handler, module};
 
 /// Administrators count their own devices from 0, and LINSTOR from 1000.
 const MINORS: Range<u32> = 7700..9000;
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Debug)]
 pub struct Resource {
@@ -93,6 +94,22 @@ impl Resource {
         Ok(())
     }
 
+    /// Disconnects a copy that no pod uses, and lets the errors of its disk pass. Without a peer and
+    /// a pod, nothing can take a failed write for a good one.
+    pub fn isolate(&self, minor: u32) -> Result<(), Error> {
+        // The command leaves the peer at once, but ends only when no access is held any more.
+        thread::scope(|scope| {
+            let command = scope.spawn(|| self.disconnect());
+            while !Status::read(minor)?.avoids_peer() && !command.is_finished() {
+                thread::sleep(POLL_INTERVAL);
+            }
+            if Status::read(minor)?.avoids_peer() {
+                self.pass_errors()?;
+            }
+            command.join().expect("the command does not panic")
+        })
+    }
+
     /// Lets the errors of the disk reach DRBD.
     pub fn pass_errors(&self) -> Result<(), Error> {
         self.layers.iter().try_for_each(Layers::pass_errors)
@@ -101,9 +118,7 @@ impl Resource {
     /// Removes the device and its layers. No pod may use it.
     pub fn remove(&self) -> Result<(), Error> {
         if let Some(minor) = self.minor()? {
-            self.disconnect()?;
-            // Without a peer and a pod, nothing can take a failed write for a good one.
-            self.pass_errors()?;
+            self.isolate(minor)?;
             if Status::read(minor)?.is_primary {
                 self.abandon(minor)?;
             }

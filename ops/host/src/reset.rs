@@ -79,7 +79,7 @@ async fn reset(arguments: Arguments) -> Result<()> {
     kontiki_bundle::select(&layout.data_dir, kontiki_bundle::Origin::Bundle);
     // Without root, only a server without a worker can have run.
     if rustix::process::geteuid().is_root() {
-        copies::end_holds(&layout)?;
+        copies::end_held_pods(&layout)?;
         containers::remove(&layout).await?;
         copies::drop_disks(&layout)?;
         network::remove(&layout).await?;

@@ -54,7 +54,9 @@ impl Promote {
         let copies = Copies::of(&volume);
         let copies = copies.with_context(|| format!("claim {key} has no replicated volume"))?;
         if let Some(record) = promoted(&copies, node, self.force)? {
-            let is_lost = taints::is_unreachable(&client.get::<Node>("", node).await?);
+            let only_cancels = node == copies.writer && !copies.record.is_restored;
+            let is_lost =
+                !only_cancels && taints::is_unreachable(&client.get::<Node>("", node).await?);
             ensure!(!is_lost, "node {node} is unreachable; start it first");
             match write(client, &volume, record).await {
                 Err(error) if error.is_conflict() => {

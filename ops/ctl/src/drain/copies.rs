@@ -9,7 +9,7 @@ use kontiki_api::{
 };
 use kontiki_client::ListOptions;
 use kontiki_command::{render::printable, session::Session};
-use kontiki_replication::Copies;
+use kontiki_replication::{Copies, Request};
 use tokio::time::sleep;
 
 use super::ROUND;
@@ -49,7 +49,11 @@ pub(super) async fn find_obstacle(
         Err(error) if error.is_forbidden() => return Ok(None),
         listed => listed?.items,
     };
-    for volume in &volumes {
+    // No node keeps the copies of a released volume up to date.
+    let is_bound = |volume: &&PersistentVolume| {
+        volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound")
+    };
+    for volume in volumes.iter().filter(is_bound) {
         if let Some(problem) = find_problem(session, volume, node).await? {
             let name = volume.name();
             let obstacle = format!("volume {name}: {problem}; --disable-eviction does not wait");
@@ -73,6 +77,6 @@ async fn find_problem(
     // The record calls both copies current until this one has taken over.
     let writer = session.client.find::<Node>("", copies.writer).await?;
     let is_lost = writer.is_none_or(|writer| taints::is_unreachable(&writer));
-    Ok((is_lost || copies.record.request.is_some())
+    Ok((is_lost || copies.record.request == Some(Request::Takeover))
         .then(|| format!("the copy on {} may be lost", copies.writer)))
 }

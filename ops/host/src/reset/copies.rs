@@ -9,14 +9,16 @@ use kontiki_kubelet_drbd::{Resource, Status, handler};
 
 use super::layout::Layout;
 
-/// Lets the errors of failing disks pass, and ends all pods at once if one may wait for a held write.
-pub(super) fn end_holds(layout: &Layout) -> Result<()> {
-    // DRBD cannot disconnect while an access is held. These copies will never take over, so it does
-    // no harm that the peer may acknowledge what they lack.
-    for volume in layout.copies() {
-        Resource::new(&volume).pass_errors()?;
+/// Ends all pods at once if one of them may wait for a held write.
+pub(super) fn end_held_pods(layout: &Layout) -> Result<()> {
+    let mut is_held = false;
+    for (resource, _, status) in writers(layout)? {
+        is_held |= status.is_suspended;
+        for layers in &resource.layers {
+            is_held |= layers.activity()?.has_failed;
+        }
     }
-    if writers(layout)?.iter().any(|(_, _, status)| status.is_suspended) {
+    if is_held {
         kill_pods(&layout.pods).context("cannot kill the pods")?;
         drop_disks(layout)?;
     }
@@ -26,9 +28,8 @@ pub(super) fn end_holds(layout: &Layout) -> Result<()> {
 /// Lets every access fail, so that no unmount can wait. No pod may be left.
 pub(super) fn drop_disks(layout: &Layout) -> Result<()> {
     for (resource, minor, _) in writers(layout)? {
-        resource
-            .drop_disk(minor)
-            .with_context(|| format!("cannot stop the device {}", resource.name))?;
+        let dropped = resource.isolate(minor).and_then(|()| resource.drop_disk(minor));
+        dropped.with_context(|| format!("cannot stop the device {}", resource.name))?;
     }
     Ok(())
 }
