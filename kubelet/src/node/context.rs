@@ -122,8 +122,7 @@ impl Context {
         // The next step creates this entry. As a link, it leads nowhere after a boot.
         let is_new = paths.pods().symlink_metadata().is_err();
         let well_known = options.well_known_dir.as_deref();
-        let was_folder_missing =
-            well_known.is_some_and(|path| volumes::plugin_folder::has_lost_mount(data_dir, path));
+        let was_folder_missing = super::folder::note_missing_mount(&options);
         let plugin_root =
             volumes::prepare_plugin_root(data_dir, well_known, options.may_mount_well_known_dir);
         let machine = Machine::read(data_dir);

@@ -3,7 +3,7 @@
 //! The volumes of its pods went with that mount, so a container would start with empty directories.
 //! Mounting again does not help, because running drivers would publish into the former mount.
 
-use std::{sync::Arc, time::Duration};
+use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use k8s_cri::v1 as cri;
@@ -11,7 +11,7 @@ use kontiki_base::backoff::Backoff;
 use kontiki_kubelet_core::{labels, spec::DEFAULT_GRACE_PERIOD};
 use tokio::{task::spawn_blocking, time::sleep};
 
-use crate::{node::context::Context, runtime::Error, volumes::plugin_folder};
+use crate::{node::context::Context, options::Options, runtime::Error, volumes::plugin_folder};
 
 pub(crate) const LOST: &str = "/var/lib/kubelet was unmounted or covered; reboot the node";
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -40,6 +40,22 @@ pub(crate) async fn report_loss(context: Arc<Context>) {
     }
 }
 
+/// Returns whether the folder has to be mounted, or was by a start that has not stopped the pods yet.
+/// Call this before it is mounted.
+pub(crate) fn note_missing_mount(options: &Options) -> bool {
+    let Some(well_known) = &options.well_known_dir else { return false };
+    if plugin_folder::has_lost_mount(&options.data_dir, well_known) {
+        // Without the marker, only a start that is interrupted forgets the pods.
+        let _ = fs::write(marker(options), "");
+        return true;
+    }
+    marker(options).exists()
+}
+
+fn marker(options: &Options) -> PathBuf {
+    options.run_dir.with_added_extension("lost-mount")
+}
+
 /// Stops the pods that still run with a mount which this start did not find, so that they begin
 /// anew. After a boot there are none.
 pub(crate) async fn stop_cut_off_pods(context: &Context) {
@@ -50,6 +66,7 @@ pub(crate) async fn stop_cut_off_pods(context: &Context) {
     while let Err(error) = stop_all(context).await {
         backoff.failed("stop the pods of a lost mount", error.message()).await;
     }
+    let _ = fs::remove_file(marker(&context.options));
 }
 
 async fn stop_all(context: &Context) -> Result<(), Error> {

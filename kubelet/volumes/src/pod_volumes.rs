@@ -47,7 +47,12 @@ impl VolumeManager {
     /// get the empty directory below it.
     pub async fn is_unmounted(&self, uid: &str, name: &str) -> bool {
         let record = self.storage.get(uid, name).map(|known| known.record);
-        let mounted = record.filter(|record| record.is_mounted && !record.volume.is_block());
+        // A host's path may be an automount that has expired, and returns at the next access.
+        let mounted = record.filter(|record| {
+            let is_of_host =
+                record.volume.plugin().is_some_and(|plugin| plugin.name() == "host-path");
+            record.is_mounted && !record.volume.is_block() && !is_of_host
+        });
         let Some(ready) = mounted.and_then(|record| record.ready) else { return false };
         matches!(in_background(move || filesystem::is_mount_point(&ready.path)).await, Ok(false))
     }

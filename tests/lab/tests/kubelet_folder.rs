@@ -36,6 +36,16 @@ spec:
       volumes: [{name: scratch, emptyDir: {}}]
 ";
 
+const LEAVING_POD: &str = r"
+apiVersion: v1
+kind: Pod
+metadata: {name: leaving, namespace: default}
+spec:
+  nodeName: w1
+  terminationGracePeriodSeconds: 1
+  containers: [{name: web, image: 'kontiki.dev/demo-web:v1'}]
+";
+
 #[test]
 fn pods_are_mounted_at_the_usual_path_and_move_with_the_data_folder() -> Result<()> {
     Cluster::builder().agents_on(&[SERVER]).workers(1).build()?.run(run)
@@ -87,16 +97,22 @@ async fn lost_mount_stops_the_node_and_a_restart_renews_its_pods(worker: &Node<'
     };
     let node = ["get", "node", WORKER, "--output=yaml"];
     let pods = ["get", "pods", "--output=yaml"];
-    let is_running = async || worker.shell("pgrep demo-web");
-    eventually("the pod runs", STEP_MAX, is_running).await?;
+    worker.cluster.apply(LEAVING_POD)?;
+    let both_run = async || worker.expect("pgrep --count demo-web", "2");
+    eventually("the pods run", STEP_MAX, both_run).await?;
     worker.shell("umount --recursive --lazy /var/lib/kubelet; mkdir /var/lib/kubelet/pods")?;
     let says_why = async || shows(&node, "was unmounted or covered").await;
     eventually("the node says why it is not ready", STEP_MAX, says_why).await?;
+    worker.cluster.kontiki(&["delete", "pod", "leaving", "--wait=false"])?;
+    let stays = async || shows(&["get", "events"], "error killing pod: /var/lib/kubelet was").await;
+    eventually("a deleted pod keeps its volumes", STEP_MAX, stays).await?;
     worker.expect("ls /var/lib/kubelet/pods", "")?;
     worker.cluster.stop_service(WORKER, STEP_MAX).await?;
     worker.start().await?;
     let is_renewed = async || shows(&pods, "restartCount: 1").await;
-    eventually("the pod has restarted", STEP_MAX, is_renewed).await
+    eventually("the pod has restarted", STEP_MAX, is_renewed).await?;
+    let is_gone = async || worker.expect("ls /var/lib/kubelet/pods | wc -l", "1");
+    eventually("the deleted pod is gone", STEP_MAX, is_gone).await
 }
 
 /// After a boot, `/etc/fstab` and other services come before the kubelet.

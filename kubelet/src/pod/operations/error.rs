@@ -22,6 +22,8 @@ pub(crate) enum Error {
     SubPath { volume: String, container: String },
     #[error("the volume {0:?} was unmounted on the node; delete the pod, or reboot the node")]
     Unmounted(String),
+    #[error("{}", crate::node::folder::LOST)]
+    LostFolder,
     #[error("unable to create nested volume mountpoints")]
     NestedMountPoint(#[source] io::Error),
     #[error("cannot restore the addresses in {directory}")]

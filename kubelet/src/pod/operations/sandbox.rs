@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     logs, metrics,
-    node::{cgroups, cni, context::Context, host_ports::stop_sandbox},
+    node::{cgroups, cni, context::Context, folder, host_ports::stop_sandbox},
     pod::create::{self, Isolation},
     runtime::reservations,
 };
@@ -155,6 +155,10 @@ pub(crate) async fn remove_pod(context: &Context, uid: &str) -> Result<(), Error
     for sandbox in context.runtime.sandboxes(Some(uid)).await? {
         stop_sandbox(context, &sandbox.id).await?;
         context.runtime.remove_pod_sandbox(&sandbox.id).await?;
+    }
+    // Without their files, volumes would count as released while drivers still have them mounted.
+    if folder::is_lost(context).await {
+        return Err(Error::LostFolder);
     }
     context.claims.unprepare(uid).await?;
     context.devices.release(|ended| ended == uid).await;

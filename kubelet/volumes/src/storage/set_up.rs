@@ -242,7 +242,9 @@ async fn stage_and_set_up(
     expansion::expand_if_pending(manager, plugin, volume, &ready).await.map_err(|reason| {
         MountError::step(volume, "Setup failed while expanding volume", &error_chain(&reason))
     })?;
-    let is_mounted = filesystem::is_mount_point(&ready.path).unwrap_or(false);
+    // A driver may answer that a volume is published although its mount is gone.
+    let is_mounted =
+        added.record.is_mounted || filesystem::is_mount_point(&ready.path).unwrap_or(false);
     let record = Record { ready: Some(ready.clone()), is_mounted, ..added.record.clone() };
     write(manager, &record).await.map_err(failed)?;
     manager.storage.set_ready(record);
