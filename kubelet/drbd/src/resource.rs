@@ -112,7 +112,8 @@ impl Resource {
 
     /// Lets the errors of the disk reach DRBD.
     pub fn pass_errors(&self) -> Result<(), Error> {
-        self.layers.iter().try_for_each(Layers::pass_errors)
+        let [data, metadata] = self.layers.each_ref().map(Layers::pass_errors);
+        data.and(metadata)
     }
 
     /// Removes the device and its layers. No pod may use it.

@@ -80,7 +80,13 @@ async fn reset(arguments: Arguments) -> Result<()> {
     // Without root, only a server without a worker can have run.
     if rustix::process::geteuid().is_root() {
         copies::end_held_pods(&layout)?;
-        containers::remove(&layout).await?;
+        if let Err(error) = containers::remove(&layout).await {
+            // A disk may first fail at the writes with which a pod ends.
+            if !copies::end_held_pods(&layout)? {
+                return Err(error);
+            }
+            containers::remove(&layout).await?;
+        }
         copies::drop_disks(&layout)?;
         network::remove(&layout).await?;
         cni::remove(&layout)?;

@@ -54,7 +54,8 @@ impl Promote {
         let copies = Copies::of(&volume);
         let copies = copies.with_context(|| format!("claim {key} has no replicated volume"))?;
         if let Some(record) = promoted(&copies, node, self.force)? {
-            let only_cancels = node == copies.writer && !copies.record.is_restored;
+            // The leader would repeat its own request, so only a forced one can be cancelled.
+            let only_cancels = node == copies.writer && copies.risk() == Some(Risk::Behind);
             let is_lost =
                 !only_cancels && taints::is_unreachable(&client.get::<Node>("", node).await?);
             ensure!(!is_lost, "node {node} is unreachable; start it first");

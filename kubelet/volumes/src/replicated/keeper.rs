@@ -201,6 +201,16 @@ impl Keeper<'_> {
         let can_take =
             |step: &Step| has_peer_port || !matches!(step.action, Some(Action::Connect { .. }));
         next_step(&record, snapshot.side, device).filter(can_take).or_else(|| {
+            // A request that outlasts its pod would move the volume whenever the writer's pod ends.
+            if record.request == Some(Request::Handover)
+                && record.is_standby(snapshot.side)
+                && !self.gate.has_waiters()
+            {
+                return Some(Step {
+                    write: Some(Record { request: None, ..record }),
+                    action: None,
+                });
+            }
             let wants_volume = self.gate.has_waiters()
                 && record.is_standby(snapshot.side)
                 && record.request.is_none()
@@ -273,11 +283,7 @@ impl Keeper<'_> {
         self.calls.refuse();
         self.minor = None;
         let resource = self.resource.clone();
-        blocking(move || {
-            resource.pass_errors()?;
-            resource.remove()
-        })
-        .await?;
+        blocking(move || resource.remove()).await?;
         let finalizer = copy_key(&self.manager.node.name);
         if let Some(volume) = volume.filter(|volume| plan::has_finalizer(volume, &finalizer)) {
             if plan::deletes_data(volume) {

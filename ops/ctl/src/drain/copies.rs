@@ -49,11 +49,12 @@ pub(super) async fn find_obstacle(
         Err(error) if error.is_forbidden() => return Ok(None),
         listed => listed?.items,
     };
-    // No node keeps the copies of a released volume up to date.
-    let is_bound = |volume: &&PersistentVolume| {
-        volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound")
+    // The nodes give up the copies of a volume that is being deleted and has no claim.
+    let is_kept = |volume: &&PersistentVolume| {
+        let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+        !volume.is_deleting() || phase == Some("Bound")
     };
-    for volume in volumes.iter().filter(is_bound) {
+    for volume in volumes.iter().filter(is_kept) {
         if let Some(problem) = find_problem(session, volume, node).await? {
             let name = volume.name();
             let obstacle = format!("volume {name}: {problem}; --disable-eviction does not wait");

@@ -9,8 +9,8 @@ use kontiki_kubelet_drbd::{Resource, Status, handler};
 
 use super::layout::Layout;
 
-/// Ends all pods at once if one of them may wait for a held write.
-pub(super) fn end_held_pods(layout: &Layout) -> Result<()> {
+/// Ends all pods at once if one of them may wait for a held write. Returns whether it did.
+pub(super) fn end_held_pods(layout: &Layout) -> Result<bool> {
     let mut is_held = false;
     for (resource, _, status) in writers(layout)? {
         is_held |= status.is_suspended;
@@ -22,7 +22,7 @@ pub(super) fn end_held_pods(layout: &Layout) -> Result<()> {
         kill_pods(&layout.pods).context("cannot kill the pods")?;
         drop_disks(layout)?;
     }
-    Ok(())
+    Ok(is_held)
 }
 
 /// Lets every access fail, so that no unmount can wait. No pod may be left.
