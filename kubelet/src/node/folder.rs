@@ -11,7 +11,9 @@ use kontiki_base::backoff::Backoff;
 use kontiki_kubelet_core::{labels, spec::DEFAULT_GRACE_PERIOD};
 use tokio::{task::spawn_blocking, time::sleep};
 
-use crate::{node::context::Context, options::Options, runtime::Error, volumes::plugin_folder};
+use crate::{
+    fencing, node::context::Context, options::Options, runtime::Error, volumes::plugin_folder,
+};
 
 pub(crate) const LOST: &str = "/var/lib/kubelet was unmounted or covered; reboot the node";
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -46,14 +48,14 @@ pub(crate) fn note_missing_mount(options: &Options) -> bool {
     let Some(well_known) = &options.well_known_dir else { return false };
     if plugin_folder::has_lost_mount(&options.data_dir, well_known) {
         // Without the marker, only a start that is interrupted forgets the pods.
-        let _ = fs::write(marker(options), "");
+        let _ = fs::create_dir_all(marker(options));
         return true;
     }
     marker(options).exists()
 }
 
 fn marker(options: &Options) -> PathBuf {
-    options.run_dir.with_added_extension("lost-mount")
+    fencing::state_directory(&options.run_dir, &options.data_dir).with_file_name("lost-mount")
 }
 
 /// Stops the pods that still run with a mount which this start did not find, so that they begin
@@ -66,7 +68,7 @@ pub(crate) async fn stop_cut_off_pods(context: &Context) {
     while let Err(error) = stop_all(context).await {
         backoff.failed("stop the pods of a lost mount", error.message()).await;
     }
-    let _ = fs::remove_file(marker(&context.options));
+    let _ = fs::remove_dir(marker(&context.options));
 }
 
 async fn stop_all(context: &Context) -> Result<(), Error> {

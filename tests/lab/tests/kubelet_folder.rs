@@ -106,12 +106,16 @@ async fn lost_mount_stops_the_node_and_a_restart_renews_its_pods(worker: &Node<'
     worker.cluster.kontiki(&["delete", "pod", "leaving", "--wait=false"])?;
     let stays = async || shows(&["get", "events"], "error killing pod: /var/lib/kubelet was").await;
     eventually("a deleted pod keeps its volumes", STEP_MAX, stays).await?;
+    shows(&pods, "name: leaving").await?;
     worker.expect("ls /var/lib/kubelet/pods", "")?;
     worker.cluster.stop_service(WORKER, STEP_MAX).await?;
     worker.start().await?;
     let is_renewed = async || shows(&pods, "restartCount: 1").await;
     eventually("the pod has restarted", STEP_MAX, is_renewed).await?;
-    let is_gone = async || worker.expect("ls /var/lib/kubelet/pods | wc -l", "1");
+    let is_gone = async || {
+        ensure!(!worker.cluster.kontiki(&pods)?.contains("name: leaving"), "it exists");
+        worker.expect("ls /var/lib/kubelet/pods | wc -l", "1")
+    };
     eventually("the deleted pod is gone", STEP_MAX, is_gone).await
 }
 
