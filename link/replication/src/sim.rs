@@ -99,6 +99,15 @@ fn faults_that_expose_broken_rules_do_no_harm_to_the_real_ones() {
     }
 }
 
+#[test]
+fn requests_can_be_withdrawn_at_any_moment() {
+    let asked = [Request::Handover, Request::Takeover].map(Fault::Asked);
+    let others = [Fault::Withdrawn, Fault::PodEnds(Side::First), Fault::Link];
+    for seed in seeds(300) {
+        assert_survives(seed, |_| [&asked[..], &others].concat());
+    }
+}
+
 /// Injects one lasting fault at each moment of a second. Asserts the longest pause between two
 /// acknowledged writes, and where the pod runs afterwards.
 fn assert_recovery(fault: Fault, pause_max: Ticks, writer: Side) {

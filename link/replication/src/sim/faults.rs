@@ -8,7 +8,7 @@ use super::{
     processes::Role,
     world::{SIDES, Violation, World},
 };
-use crate::{Request, Side};
+use crate::{Record, Request, Side};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -35,6 +35,8 @@ pub(super) enum Fault {
     NewLeader,
     /// A leader asks without a reason.
     Asked(Request),
+    /// The standby or an administrator takes a request back.
+    Withdrawn,
     Restore,
 }
 
@@ -59,6 +61,7 @@ fn all() -> Vec<Fault> {
         Fault::NewLeader,
         Fault::Asked(Request::Handover),
         Fault::Asked(Request::Takeover),
+        Fault::Withdrawn,
         Fault::Restore,
     ];
     of_side.into_iter().flat_map(|fault| SIDES.map(fault)).chain(others).collect()
@@ -139,6 +142,7 @@ impl World {
                 self.start(Role::Leader);
             }
             Fault::Asked(request) => self.wish = Some(request),
+            Fault::Withdrawn => self.store.put(Record { request: None, ..self.store.record }),
             Fault::Restore => self.restore(),
         }
     }
