@@ -142,6 +142,8 @@ mod tests {
         let mount = |line: &str| {
             let fields: Vec<&str> = line.split(' ').collect();
             Mount {
+                id: 0,
+                peer_group: None,
                 device: fields[0].to_owned(),
                 root: fields[1].into(),
                 path: fields[2].replace('@', PATH).into(),

@@ -17,8 +17,9 @@ use crate::{
     fencing::{self, Fencing},
     images::{GcPolicy, ImageManager, archives},
     node::{
-        allocation::WaitingPods, containers::Containers, host_ports::HostPorts, machine::Machine,
-        pinning::Pinning, pressure::Signal, state::NodeState,
+        allocation::WaitingPods, containers::Containers, folder::FolderMount,
+        host_ports::HostPorts, machine::Machine, pinning::Pinning, pressure::Signal,
+        state::NodeState,
     },
     options::{Options, Watched},
     pod::{runtime::PodRuntime, workers::Workers},
@@ -48,8 +49,7 @@ pub struct Context {
     pub(crate) claims: Arc<ClaimManager>,
     pub(crate) pinning: Pinning,
     pub(crate) waiting_pods: WaitingPods,
-    /// Whether this start found `/var/lib/kubelet` without the node's folder, as after a boot.
-    pub(crate) was_folder_missing: bool,
+    pub(crate) folder_mount: FolderMount,
     /// The cgroup driver, which is chosen when containerd starts and before any pod is handled.
     pub(crate) cgroup_driver: OnceLock<Driver>,
 }
@@ -121,10 +121,7 @@ impl Context {
         let paths = options.paths();
         // The next step creates this entry. As a link, it leads nowhere after a boot.
         let is_new = paths.pods().symlink_metadata().is_err();
-        let well_known = options.well_known_dir.as_deref();
-        let was_folder_missing = super::folder::note_missing_mount(&options);
-        let plugin_root =
-            volumes::prepare_plugin_root(data_dir, well_known, options.may_mount_well_known_dir);
+        let (folder_mount, plugin_root) = FolderMount::prepare(&options);
         let machine = Machine::read(data_dir);
         let devices = DeviceManager::open(plugin_root.join("device-plugins"), node.clone());
         let gc = GcPolicy {
@@ -172,7 +169,7 @@ impl Context {
             claims: Arc::new(ClaimManager::open(paths.resource_claims(), node.clone())),
             pinning: Pinning::open(&options),
             waiting_pods: WaitingPods::default(),
-            was_folder_missing,
+            folder_mount,
             cgroup_driver: OnceLock::new(),
             pod_runtime,
             options,

@@ -1,29 +1,70 @@
-//! What the kubelet does when somebody has unmounted or covered `/var/lib/kubelet`.
+//! What the kubelet does when somebody has unmounted, covered or replaced `/var/lib/kubelet`.
 //!
 //! The volumes of its pods went with that mount, so a container would start with empty directories.
 //! Mounting again does not help, because running drivers would publish into the former mount.
 
-use std::{fs, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::future::join_all;
 use k8s_cri::v1 as cri;
-use kontiki_base::backoff::Backoff;
+use kontiki_base::{backoff::Backoff, fs::write_atomic};
 use kontiki_kubelet_core::{labels, spec::DEFAULT_GRACE_PERIOD};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use crate::{
-    fencing, node::context::Context, options::Options, runtime::Error, volumes::plugin_folder,
+    fencing,
+    node::context::Context,
+    options::Options,
+    runtime::Error,
+    volumes::{
+        plugin_folder::{self, Identity},
+        prepare_plugin_root,
+    },
 };
 
 pub(crate) const LOST: &str = "/var/lib/kubelet was unmounted or covered; reboot the node";
+const RECORD: &str = "identity.json";
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// No pod of the node starts while the others are being stopped.
 const GRACE_MAX: Duration = Duration::from_secs(60);
 
+/// The mount as this start of the kubelet found or made it.
+pub(crate) struct FolderMount {
+    identity: Option<Arc<Identity>>,
+    /// Whether pods that still run have another mount.
+    has_cut_off_pods: bool,
+}
+
+impl FolderMount {
+    /// Mounts the folder or links to it. Also returns the path for calls of drivers.
+    pub(crate) fn prepare(options: &Options) -> (Self, PathBuf) {
+        let data_dir = &options.data_dir;
+        let well_known = options.well_known_dir.as_deref();
+        let has_cut_off_pods = well_known.is_some_and(|path| is_former_mount_gone(options, path));
+        if has_cut_off_pods {
+            // A start that is interrupted must not forget the pods, even if the numbers are reused.
+            write_record(options, None);
+        }
+        let plugin_root =
+            prepare_plugin_root(data_dir, well_known, options.may_mount_well_known_dir);
+        let identity = well_known.and_then(|path| Identity::read(data_dir, path)).map(Arc::new);
+        (Self { identity, has_cut_off_pods }, plugin_root)
+    }
+}
+
 pub(crate) async fn is_lost(context: &Context) -> bool {
     let Some(well_known) = context.options.well_known_dir.clone() else { return false };
     let data_dir = context.options.data_dir.clone();
-    let check = spawn_blocking(move || plugin_folder::has_lost_mount(&data_dir, &well_known));
+    let identity = context.folder_mount.identity.clone();
+    let check = spawn_blocking(move || {
+        plugin_folder::has_lost_mount(&data_dir, &well_known)
+            || identity.is_some_and(|own| own.is_replaced(&data_dir, &well_known))
+    });
     check.await.unwrap_or_default()
 }
 
@@ -42,33 +83,45 @@ pub(crate) async fn report_loss(context: Arc<Context>) {
     }
 }
 
-/// Returns whether the folder has to be mounted, or was by a start that has not stopped the pods yet.
-/// Call this before it is mounted.
-pub(crate) fn note_missing_mount(options: &Options) -> bool {
-    let Some(well_known) = &options.well_known_dir else { return false };
-    if plugin_folder::has_lost_mount(&options.data_dir, well_known) {
-        // Without the marker, only a start that is interrupted forgets the pods.
-        let _ = fs::create_dir_all(marker(options));
-        return true;
-    }
-    marker(options).exists()
+fn is_former_mount_gone(options: &Options, well_known: &Path) -> bool {
+    let is_replaced = |record: Vec<u8>| {
+        let former = serde_json::from_slice::<Identity>(&record).ok();
+        former.is_none_or(|former| former.is_replaced(&options.data_dir, well_known))
+    };
+    plugin_folder::has_lost_mount(&options.data_dir, well_known)
+        || fs::read(record_directory(options).join(RECORD)).is_ok_and(is_replaced)
 }
 
-fn marker(options: &Options) -> PathBuf {
-    fencing::state_directory(&options.run_dir, &options.data_dir).with_file_name("lost-mount")
+fn record_directory(options: &Options) -> PathBuf {
+    fencing::state_directory(&options.run_dir, &options.data_dir).with_file_name("kubelet-mount")
+}
+
+/// Tells the next start which mount the running pods have. `None` says that theirs is gone.
+fn write_record(options: &Options, identity: Option<&Identity>) {
+    let directory = record_directory(options);
+    let written = fs::create_dir_all(&directory).and_then(|()| {
+        write_atomic(&directory.join(RECORD), serde_json::to_vec(&identity)?, 0o600)
+    });
+    if let Err(error) = written {
+        tracing::warn!("cannot record the kubelet's mount in {}: {error}", directory.display());
+    }
 }
 
 /// Stops the pods that still run with a mount which this start did not find, so that they begin
 /// anew. After a boot there are none.
 pub(crate) async fn stop_cut_off_pods(context: &Context) {
-    if !context.was_folder_missing {
-        return;
+    let FolderMount { identity, has_cut_off_pods } = &context.folder_mount;
+    if *has_cut_off_pods {
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
+        while let Err(error) = stop_all(context).await {
+            backoff.failed("stop the pods of a lost mount", error.message()).await;
+        }
     }
-    let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
-    while let Err(error) = stop_all(context).await {
-        backoff.failed("stop the pods of a lost mount", error.message()).await;
+    if identity.is_some() {
+        write_record(&context.options, identity.as_deref());
+    } else {
+        let _ = fs::remove_file(record_directory(&context.options).join(RECORD));
     }
-    let _ = fs::remove_dir(marker(&context.options));
 }
 
 async fn stop_all(context: &Context) -> Result<(), Error> {

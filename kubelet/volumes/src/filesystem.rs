@@ -147,6 +147,9 @@ pub struct Mount {
     pub root: PathBuf,
     /// The options of the mount's superblock.
     pub options: String,
+    pub id: u32,
+    /// The group of mounts with which it shares later mounts, unless it is private or a slave.
+    pub peer_group: Option<u32>,
 }
 
 impl Mount {
@@ -172,13 +175,15 @@ pub fn mounts_below(path: &Path) -> io::Result<Vec<Mount>> {
 fn parse_mount(line: &[u8]) -> Option<Mount> {
     let mut fields = line.split(|byte| *byte == b' ');
     let text = |field: &[u8]| String::from_utf8_lossy(field).into_owned();
-    let device = text(fields.nth(2)?);
+    let id = text(fields.next()?).parse().ok()?;
+    let device = text(fields.nth(1)?);
     let root = unescape(fields.next()?);
     let path = unescape(fields.next()?);
-    let mut rest = fields.skip_while(|field| *field != b"-");
-    let kind = text(rest.nth(1)?);
-    let options = text(rest.nth(1).unwrap_or_default());
-    Some(Mount { path, kind, device, root, options })
+    let tags: Vec<String> = fields.by_ref().take_while(|field| *field != b"-").map(text).collect();
+    let peer_group = tags.iter().find_map(|tag| tag.strip_prefix("shared:")?.parse().ok());
+    let kind = text(fields.next()?);
+    let options = text(fields.nth(1).unwrap_or_default());
+    Some(Mount { path, kind, device, root, options, id, peer_group })
 }
 
 /// `\040` is a space in the kernel's tables.

@@ -22,6 +22,9 @@ const EARLY_SERVICES: &str = "cd /var/lib; mkdir -p share kubelet/seccomp kubele
     echo profile > share/a.json; mount --bind share kubelet/seccomp
     echo early > kubelet/device-plugins/early";
 
+const REPLACE_MOUNT: &str = "umount --recursive --lazy /var/lib/kubelet
+    mount --bind /var/lib/kontiki/kubelet/root-dir /var/lib/kubelet";
+
 const MANIFEST: &str = r"
 apiVersion: apps/v1
 kind: DaemonSet
@@ -55,6 +58,7 @@ async fn run(cluster: &Cluster) -> Result<()> {
     let worker = first_start_keeps_settings(cluster).await?;
     links_resolve_below_host(&worker).await?;
     lost_mount_stops_the_node_and_a_restart_renews_its_pods(&worker).await?;
+    mount_by_hand_counts_as_lost(&worker).await?;
     early_files_and_mounts_stay_visible(&worker).await?;
     copy_replaces_its_original(&worker).await?;
     reset_removes_only_its_own(&worker).await?;
@@ -90,33 +94,43 @@ async fn links_resolve_below_host(worker: &Node<'_>) -> Result<()> {
 }
 
 async fn lost_mount_stops_the_node_and_a_restart_renews_its_pods(worker: &Node<'_>) -> Result<()> {
-    let shows = async |words: &[&str], expected: &str| {
-        let output = worker.cluster.kontiki(words)?;
-        ensure!(output.contains(expected), "{output}");
-        Ok(())
-    };
     let node = ["get", "node", WORKER, "--output=yaml"];
     let pods = ["get", "pods", "--output=yaml"];
     worker.cluster.apply(LEAVING_POD)?;
     let both_run = async || worker.expect("pgrep --count demo-web", "2");
     eventually("the pods run", STEP_MAX, both_run).await?;
     worker.shell("umount --recursive --lazy /var/lib/kubelet; mkdir /var/lib/kubelet/pods")?;
-    let says_why = async || shows(&node, "was unmounted or covered").await;
+    let says_why = async || worker.shows(&node, "was unmounted or covered");
     eventually("the node says why it is not ready", STEP_MAX, says_why).await?;
     worker.cluster.kontiki(&["delete", "pod", "leaving", "--wait=false"])?;
-    let stays = async || shows(&["get", "events"], "error killing pod: /var/lib/kubelet was").await;
+    let stays =
+        async || worker.shows(&["get", "events"], "error killing pod: /var/lib/kubelet was");
     eventually("a deleted pod keeps its volumes", STEP_MAX, stays).await?;
-    shows(&pods, "name: leaving").await?;
+    worker.shows(&pods, "name: leaving")?;
     worker.expect("ls /var/lib/kubelet/pods", "")?;
     worker.cluster.stop_service(WORKER, STEP_MAX).await?;
     worker.start().await?;
-    let is_renewed = async || shows(&pods, "restartCount: 1").await;
+    let is_renewed = async || worker.shows(&pods, "restartCount: 1");
     eventually("the pod has restarted", STEP_MAX, is_renewed).await?;
     let is_gone = async || {
         ensure!(!worker.cluster.kontiki(&pods)?.contains("name: leaving"), "it exists");
         worker.expect("ls /var/lib/kubelet/pods | wc -l", "1")
     };
     eventually("the deleted pod is gone", STEP_MAX, is_gone).await
+}
+
+async fn mount_by_hand_counts_as_lost(worker: &Node<'_>) -> Result<()> {
+    let node = ["get", "node", WORKER, "--output=yaml"];
+    let is_ready = async || worker.shows(&node, "reason: KubeletReady");
+    eventually("the node is ready", STEP_MAX, is_ready).await?;
+    worker.cluster.stop_service(WORKER, STEP_MAX).await?;
+    worker.shell(REPLACE_MOUNT)?;
+    worker.cluster.join(WORKER, worker.token.trim())?;
+    let is_renewed = async || worker.shows(&["get", "pods", "--output=yaml"], "restartCount: 2");
+    eventually("the pod has restarted", STEP_MAX, is_renewed).await?;
+    worker.shell(REPLACE_MOUNT)?;
+    let says_why = async || worker.shows(&node, "was unmounted or covered");
+    eventually("the node says why it is not ready", STEP_MAX, says_why).await
 }
 
 /// After a boot, `/etc/fstab` and other services come before the kubelet.
@@ -205,6 +219,12 @@ impl Node<'_> {
     fn expect(&self, script: &str, words: &str) -> Result<()> {
         let output = self.shell(script)?;
         ensure!(output.split_whitespace().eq(words.split_whitespace()), "{script}\n{output}");
+        Ok(())
+    }
+
+    fn shows(&self, words: &[&str], expected: &str) -> Result<()> {
+        let output = self.cluster.kontiki(words)?;
+        ensure!(output.contains(expected), "{output}");
         Ok(())
     }
 

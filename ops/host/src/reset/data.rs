@@ -57,7 +57,7 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     let keepers = handover::directory(&layout.data_dir);
     handover::kill_keepers(&keepers);
     remove_runtime_state(&keepers)?;
-    remove_runtime_state(&layout.guard_state().with_file_name("lost-mount"))?;
+    remove_runtime_state(&layout.guard_state().with_file_name("kubelet-mount"))?;
     remove_runtime_state(&layout.guard_state())?;
     remove_runtime_state(&layout.containerd_state())?;
     // The mount table lists canonical paths.

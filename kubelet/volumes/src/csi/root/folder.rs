@@ -5,6 +5,7 @@
 //! paths show the mounted volumes too.
 
 mod covered;
+mod identity;
 
 use std::{
     ffi::OsString,
@@ -19,6 +20,7 @@ use std::{
 use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_bind, mount_change, unmount};
 
 use self::covered::Covered;
+pub use self::identity::Identity;
 use super::is_same_file;
 use crate::filesystem::{Mount, is_mount_point, mounts_below, unmount_all};
 
