@@ -36,8 +36,17 @@ const GRACE_MAX: Duration = Duration::from_secs(60);
 /// The mount as this start of the kubelet found or made it.
 pub(crate) struct FolderMount {
     identity: Option<Arc<Identity>>,
-    /// Whether pods that still run have another mount.
-    has_cut_off_pods: bool,
+    former: Former,
+}
+
+/// What a start has found of the mount that running pods have.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Former {
+    /// It is intact, or there was none.
+    Intact,
+    /// Drivers still publish into it, but this start has to use other paths.
+    Covered,
+    Gone,
 }
 
 impl FolderMount {
@@ -45,25 +54,28 @@ impl FolderMount {
     pub(crate) fn prepare(options: &Options) -> (Self, PathBuf) {
         let data_dir = &options.data_dir;
         let well_known = options.well_known_dir.as_deref();
-        let has_cut_off_pods = well_known.is_some_and(|path| is_former_mount_gone(options, path));
-        if has_cut_off_pods {
+        let former = well_known.map_or(Former::Intact, |path| find_former(options, path));
+        if former == Former::Gone {
             // A start that is interrupted must not forget the pods, even if the numbers are reused.
             write_record(options, None);
         }
         let plugin_root =
             prepare_plugin_root(data_dir, well_known, options.may_mount_well_known_dir);
         let identity = well_known.and_then(|path| Identity::read(data_dir, path)).map(Arc::new);
-        (Self { identity, has_cut_off_pods }, plugin_root)
+        (Self { identity, former }, plugin_root)
     }
 }
 
 pub(crate) async fn is_lost(context: &Context) -> bool {
     let Some(well_known) = context.options.well_known_dir.clone() else { return false };
+    if context.folder_mount.former == Former::Covered {
+        return true;
+    }
     let data_dir = context.options.data_dir.clone();
     let identity = context.folder_mount.identity.clone();
     let check = spawn_blocking(move || {
         plugin_folder::has_lost_mount(&data_dir, &well_known)
-            || identity.is_some_and(|own| own.is_replaced(&data_dir, &well_known))
+            || identity.is_some_and(|own| !own.is_current(&data_dir, &well_known))
     });
     check.await.unwrap_or_default()
 }
@@ -83,13 +95,15 @@ pub(crate) async fn report_loss(context: Arc<Context>) {
     }
 }
 
-fn is_former_mount_gone(options: &Options, well_known: &Path) -> bool {
-    let is_replaced = |record: Vec<u8>| {
-        let former = serde_json::from_slice::<Identity>(&record).ok();
-        former.is_none_or(|former| former.is_replaced(&options.data_dir, well_known))
-    };
-    plugin_folder::has_lost_mount(&options.data_dir, well_known)
-        || fs::read(record_directory(options).join(RECORD)).is_ok_and(is_replaced)
+fn find_former(options: &Options, well_known: &Path) -> Former {
+    let data_dir = &options.data_dir;
+    let record = fs::read(record_directory(options).join(RECORD));
+    match record.map(|json| serde_json::from_slice::<Identity>(&json)) {
+        Ok(Ok(former)) if former.is_current(data_dir, well_known) => Former::Intact,
+        Ok(Ok(former)) if former.is_covered(data_dir, well_known) => Former::Covered,
+        Err(_) if !plugin_folder::has_lost_mount(data_dir, well_known) => Former::Intact,
+        _ => Former::Gone,
+    }
 }
 
 fn record_directory(options: &Options) -> PathBuf {
@@ -110,8 +124,11 @@ fn write_record(options: &Options, identity: Option<&Identity>) {
 /// Stops the pods that still run with a mount which this start did not find, so that they begin
 /// anew. After a boot there are none.
 pub(crate) async fn stop_cut_off_pods(context: &Context) {
-    let FolderMount { identity, has_cut_off_pods } = &context.folder_mount;
-    if *has_cut_off_pods {
+    let FolderMount { identity, former } = &context.folder_mount;
+    if *former == Former::Covered {
+        return;
+    }
+    if *former == Former::Gone {
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
         while let Err(error) = stop_all(context).await {
             backoff.failed("stop the pods of a lost mount", error.message()).await;

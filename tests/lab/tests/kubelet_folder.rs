@@ -58,6 +58,7 @@ async fn run(cluster: &Cluster) -> Result<()> {
     let worker = first_start_keeps_settings(cluster).await?;
     links_resolve_below_host(&worker).await?;
     lost_mount_stops_the_node_and_a_restart_renews_its_pods(&worker).await?;
+    start_under_a_cover_is_not_ready(&worker).await?;
     mount_by_hand_counts_as_lost(&worker).await?;
     early_files_and_mounts_stay_visible(&worker).await?;
     copy_replaces_its_original(&worker).await?;
@@ -117,6 +118,20 @@ async fn lost_mount_stops_the_node_and_a_restart_renews_its_pods(worker: &Node<'
         worker.expect("ls /var/lib/kubelet/pods | wc -l", "1")
     };
     eventually("the deleted pod is gone", STEP_MAX, is_gone).await
+}
+
+async fn start_under_a_cover_is_not_ready(worker: &Node<'_>) -> Result<()> {
+    let node = ["get", "node", WORKER, "--output=yaml"];
+    for (change, expected) in [
+        ("mount -t tmpfs cover /var/lib/kubelet", "was unmounted or covered"),
+        ("umount /var/lib/kubelet", "reason: KubeletReady"),
+    ] {
+        worker.cluster.stop_service(WORKER, STEP_MAX).await?;
+        worker.shell(change)?;
+        worker.cluster.join(WORKER, worker.token.trim())?;
+        eventually(expected, STEP_MAX, async || worker.shows(&node, expected)).await?;
+    }
+    worker.shows(&["get", "pods", "--output=yaml"], "restartCount: 1")
 }
 
 async fn mount_by_hand_counts_as_lost(worker: &Node<'_>) -> Result<()> {

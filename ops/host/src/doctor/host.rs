@@ -4,6 +4,7 @@ use std::{
     fs,
     io::{self, Read, Write},
     net::{IpAddr, Ipv4Addr, TcpStream},
+    os::unix::fs::MetadataExt,
     path::Path,
     process::{Command, Stdio},
     time::Duration,
@@ -26,7 +27,7 @@ pub(super) type HostCheck = fn(&Installation) -> Outcome;
 
 pub(super) const CHECKS: [(&str, HostCheck); 16] = [
     ("process", process),
-    ("mounts", store_mounts),
+    ("mounts", all_mounts),
     ("programs", programs),
     ("cgroups", cgroups),
     ("kernel", kernel),
@@ -68,14 +69,30 @@ fn process(host: &Installation) -> Outcome {
     }
 }
 
-fn store_mounts(host: &Installation) -> Outcome {
+fn all_mounts(host: &Installation) -> Outcome {
+    let of_kubelet = kubelet_mount(&host.data_dir, Path::new("/var/lib/kubelet"));
+    let of_kubelet = of_kubelet.filter(|_| host.is_worker && host.process.is_some());
     if host.server.is_none() || host.state.is_none() {
-        return Outcome::Irrelevant;
+        return of_kubelet.map_or(Outcome::Irrelevant, |finding| Outcome::Found(vec![finding]));
     }
     match mount_findings(&host.data_dir) {
-        Ok(findings) => Outcome::Found(findings),
+        Ok(findings) => Outcome::Found(findings.into_iter().chain(of_kubelet).collect()),
         Err(error) => Outcome::Skipped(format!("{error:#}")),
     }
+}
+
+/// A node that finds something else at the usual path runs its pods, but drivers look there.
+fn kubelet_mount(data_dir: &Path, well_known: &Path) -> Option<Finding> {
+    let identity = |folder: &Path| fs::metadata(folder.join("pods")).map(|it| (it.dev(), it.ino()));
+    let folder = data_dir.join("kubelet/root-dir");
+    let own = identity(&folder).ok()?;
+    let path = well_known.display();
+    (identity(well_known).ok() != Some(own)).then(|| {
+        Finding::warning(
+            format!("{path} is not a mount of {}, so CSI drivers do not work", folder.display()),
+            format!("reboot, and keep other mounts from {path}"),
+        )
+    })
 }
 
 fn mount_findings(data_dir: &Path) -> anyhow::Result<Vec<Finding>> {
@@ -301,6 +318,17 @@ fn clock(_: &Installation) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::{super::report::lines, *};
+
+    #[test]
+    fn other_folder_at_the_kubelets_path_is_named() {
+        let data = tempfile::tempdir().unwrap();
+        let folder = data.path().join("kubelet/root-dir");
+        assert!(kubelet_mount(data.path(), data.path()).is_none(), "an older node has a link");
+        fs::create_dir_all(folder.join("pods")).unwrap();
+        assert!(kubelet_mount(data.path(), &folder).is_none());
+        let found = lines(kubelet_mount(data.path(), data.path()).as_slice());
+        assert!(found.contains("CSI drivers do not work"), "{found}");
+    }
 
     #[test]
     fn an_awaited_disk_is_named() {

@@ -23,25 +23,39 @@ impl Identity {
         if !super::is_mounted(data_dir, well_known) {
             return None;
         }
-        let real = fs::canonicalize(well_known).ok()?;
+        Self::stacked_at(well_known)
+    }
+
+    fn stacked_at(path: &Path) -> Option<Self> {
+        let real = fs::canonicalize(path).ok()?;
         let mounts = mounts_below(&real).ok()?;
         let stacked = mounts.iter().filter(|mount| mount.path == real);
         let numbers = stacked.map(|mount| Numbers { id: mount.id, peer_group: mount.peer_group });
         Some(Self(numbers.collect()))
     }
 
-    /// Returns whether the folder is mounted, but not by the mount that running pods have.
-    pub fn is_replaced(&self, data_dir: &Path, well_known: &Path) -> bool {
-        Self::read(data_dir, well_known).is_some_and(|now| !self.has_become(&now))
+    /// Returns whether the mount is still there, below one of something else.
+    pub fn is_covered(&self, data_dir: &Path, well_known: &Path) -> bool {
+        !super::is_mounted(data_dir, well_known)
+            && Self::stacked_at(well_known).is_some_and(|now| self.is_among(&now))
+    }
+
+    /// Returns whether the folder is mounted, and by this mount.
+    pub fn is_current(&self, data_dir: &Path, well_known: &Path) -> bool {
+        Self::read(data_dir, well_known).is_some_and(|now| self.has_become(&now))
+    }
+
+    fn has_become(&self, now: &Self) -> bool {
+        self.0.len() == now.0.len() && self.is_among(now)
     }
 
     /// A private mount may get a peer group, as `mount --make-rshared /` does for drivers.
-    fn has_become(&self, now: &Self) -> bool {
-        let is_same = |(before, now): (&Numbers, &Numbers)| {
-            before.id == now.id
-                && (before.peer_group.is_none() || before.peer_group == now.peer_group)
-        };
-        self.0.len() == now.0.len() && self.0.iter().zip(&now.0).all(is_same)
+    fn is_among(&self, now: &Self) -> bool {
+        self.0.iter().all(|own| {
+            let has_group =
+                |other: &Numbers| own.peer_group.is_none_or(|_| own.peer_group == other.peer_group);
+            now.0.iter().any(|other| own.id == other.id && has_group(other))
+        })
     }
 }
 
