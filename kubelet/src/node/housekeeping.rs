@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use k8s_cri::v1 as cri;
 use kontiki_base::backoff::Backoff;
 use kontiki_kubelet_core::PodWorkers;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::{
     metrics,
@@ -52,8 +52,22 @@ pub async fn resync_periodically(context: Arc<Context>) {
         context.workers.wake_all();
         orphaned_pods::remove_orphaned_pods(&context).await;
         cgroups::update_weights(&context).await;
-        sleep(delay).await;
+        retry_unstaging(&context, Instant::now() + delay).await;
         delay = RESYNC_INTERVAL;
+    }
+}
+
+/// Until `end`, removes orphaned pods soon after a deleted pod has left a volume staged, because
+/// another node may wait for that volume.
+async fn retry_unstaging(context: &Context, end: Instant) {
+    let mut backoff = Backoff::new(Duration::from_secs(1), RESYNC_INTERVAL);
+    while timeout_at(end, context.volumes.unstage_failed()).await.is_ok() {
+        let due = Instant::now() + backoff.next_delay();
+        sleep_until(due.min(end)).await;
+        if due >= end {
+            return;
+        }
+        orphaned_pods::remove_orphaned_pods(context).await;
     }
 }
 

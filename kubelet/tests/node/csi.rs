@@ -219,8 +219,61 @@ async fn volume_is_staged_again_after_a_failed_unstage() {
             .ends_with(&["NodeStageVolume v3", "NodePublishVolume v3"].map(str::to_owned))
     );
     delete(&api, &second).await;
-    api.wait("the first pod to be gone", |api| api.get(&first).is_none().then_some(())).await;
+    node.eventually("the folders to be removed", async || has_no_pods(&node)).await;
     node.assert_nothing_left().await;
+    tasks.stop().await;
+    node.stop().await;
+}
+
+fn has_no_pods(node: &TestNode) -> bool {
+    std::fs::read_dir(node.dir().join("pods")).unwrap().next().is_none()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pod_goes_although_its_volume_is_unstaged_only_later() {
+    let node = TestNode::start("unl").await;
+    let api = node.api.clone();
+    policy(&api, &json!({"attachRequired": false, "fsGroupPolicy": "File"}));
+    let (driver, tasks) = serve(&node, |_| {});
+    provision(&api, "v6", "Filesystem", "64Mi");
+    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v6"}}]);
+    let only = pod(&node, "default", "only", web(&claim));
+    api.wait("the pod to be ready", |api| ready(api, &only)).await;
+    for _ in 0..100 {
+        driver.faults().add("NodeUnstageVolume", Fault::Error(tonic::Code::Internal));
+    }
+    delete(&api, &only).await;
+    tasks.stop().await;
+    let (driver, tasks) = serve(&node, |_| {});
+    let is_unstaged = async || steps(&driver).iter().any(|step| step == "NodeUnstageVolume v6");
+    node.eventually("the volume to be unstaged", is_unstaged).await;
+    node.eventually("the folder to be removed", async || has_no_pods(&node)).await;
+    node.assert_nothing_left().await;
+    tasks.stop().await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refusal_to_unstage_counts_only_while_the_staging_is_of_this_boot_or_mounted() {
+    let node = TestNode::start("unb").await;
+    let api = node.api.clone();
+    policy(&api, &json!({"attachRequired": false, "fsGroupPolicy": "File"}));
+    let (driver, tasks) = serve(&node, |_| {});
+    provision(&api, "v7", "Filesystem", "64Mi");
+    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v7"}}]);
+    let only = pod(&node, "default", "only", web(&claim));
+    api.wait("the pod to be ready", |api| ready(api, &only)).await;
+    for _ in 0..100 {
+        driver.faults().add("NodeUnstageVolume", Fault::Error(tonic::Code::Internal));
+    }
+    let staged = node.dir().join("plugins/kubernetes.io/csi").join(DRIVER).join(sha256_hex("v7"));
+    std::fs::write(staged.join("boot-id"), "earlier").unwrap();
+    delete(&api, &only).await;
+    assert!(!has_no_pods(&node), "the volume is still mounted");
+    let unmount = std::process::Command::new("umount").arg(staged.join("globalmount")).status();
+    assert!(unmount.unwrap().success());
+    node.eventually("the folders to be removed", async || has_no_pods(&node) && !staged.exists())
+        .await;
     tasks.stop().await;
     node.stop().await;
 }

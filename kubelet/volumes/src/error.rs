@@ -63,6 +63,8 @@ pub enum Error {
     /// The space before the colon matches Kubernetes' message.
     #[error("UnmountVolume.TearDown failed for volume {name:?} ")]
     TearDown { name: String, source: Box<Error> },
+    #[error("UnmountDevice failed for volume {name:?}")]
+    StillStaged { name: String, source: Box<Error> },
     /// A check of the volume's spec, or of the objects that it names, failed.
     #[error("{0}")]
     Invalid(String),

@@ -63,18 +63,33 @@ impl VolumeManager {
         let sub_paths = paths.sub_paths(uid);
         // The subPath mounts are removed first, because they are mounted from the volumes.
         in_background(move || sub_path::remove_all(&sub_paths)).await?;
-        storage::tear_down::tear_down_all(self, self.storage.for_pod(uid)).await?;
+        let unstaged =
+            match storage::tear_down::tear_down_all(self, self.storage.for_pod(uid)).await {
+                outcome @ (Ok(()) | Err(Error::StillStaged { .. })) => outcome,
+                failed => return failed,
+            };
         image::release(self, uid).await?;
         self.prepared.remove(uid);
         let volumes = paths.pod(uid).join("volumes");
-        Ok(in_background(move || filesystem::unmount_and_remove(&volumes)).await?)
+        in_background(move || filesystem::unmount_and_remove(&volumes)).await?;
+        unstaged
     }
 
-    /// Removes all volumes of a pod whose containers have exited, and its directory.
+    /// Removes all volumes of a pod whose containers have exited, and its directory. After
+    /// [`Error::StillStaged`] the pod may be deleted, and the directory stays for another attempt.
     pub async fn tear_down(&self, uid: &str) -> Result<(), Error> {
-        self.release(uid).await?;
+        self.release(uid).await.inspect_err(|error| {
+            if matches!(error, Error::StillStaged { .. }) {
+                self.storage.unstage_failed.notify_one();
+            }
+        })?;
         let directory = self.options.paths.pod(uid);
         Ok(in_background(move || filesystem::unmount_and_remove(&directory)).await?)
+    }
+
+    /// Waits until [`VolumeManager::tear_down`] has left a volume staged.
+    pub async fn unstage_failed(&self) {
+        self.storage.unstage_failed.notified().await;
     }
 }
 

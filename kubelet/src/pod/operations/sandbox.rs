@@ -123,7 +123,20 @@ pub(super) async fn stop(pod_context: &OperationContext, id: &str) -> OperationR
 /// Removes sandboxes with their containers, volumes, logs and cgroups.
 pub(super) async fn tear_down(pod_context: &OperationContext) -> OperationResult {
     let OperationContext { context, pod, .. } = pod_context;
-    match remove_pod(context, pod.uid()).await {
+    let removed = match remove_pod(context, pod.uid()).await {
+        // The removal of orphaned pods goes on with the volume, as the pod no longer has it.
+        Err(Error::Volumes(error @ crate::volumes::Error::StillStaged { .. })) => {
+            let message = format!(
+                "{}. No other node gets the volume until its driver succeeds, or this node reboots",
+                error_chain(&error)
+            );
+            tracing::warn!(pod = pod.log_name(), "{message}");
+            context.node.node_warning("VolumeStillStaged", &message);
+            Ok(())
+        }
+        removed => removed,
+    };
+    match removed {
         Ok(()) => {
             let hierarchy = context.cgroups();
             let cgroup = hierarchy.pod(pod);

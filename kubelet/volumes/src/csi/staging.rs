@@ -13,7 +13,7 @@ use super::{
     selinux, volume_data,
 };
 use crate::{
-    filesystem::{is_mount_point, unmount_and_remove, unmount_and_remove_empty},
+    filesystem::{is_mount_point, mounts_below, unmount_and_remove, unmount_and_remove_empty},
     in_background,
     ownership::group,
 };
@@ -47,9 +47,11 @@ pub(super) async fn stage(pod_volume: &PodVolume<'_>, pod: &Pod) -> Result<(), E
     let was_staged = volume_data::exists(&data_directory);
     let directory = data_directory.clone();
     let staging = path.clone();
+    let boot_id = manager.options.boot_id.clone();
     in_background(move || {
         create_directory(&staging)?;
-        volume_data::write(&directory, &data)
+        volume_data::write(&directory, &data)?;
+        volume_data::write_boot(&directory, &boot_id)
     })
     .await?;
     let group = group(pod).filter(|_| has(NodeCapability::VolumeMountGroup));
@@ -94,9 +96,31 @@ pub(super) async fn unstage(pod_volume: &PodVolume<'_>) -> Result<(), Error> {
             volume_id: volume.handle.clone(),
             staging_target_path: path.display().to_string(),
         };
-        client.node_unstage_volume(request).await?;
+        match client.node_unstage_volume(request).await {
+            Err(error) if error.is_final() && is_of_earlier_boot(pod_volume).await? => {
+                tracing::warn!(
+                    "a boot has unstaged {}, but its driver says: {error}",
+                    volume.handle
+                );
+            }
+            Err(error) => return Err(error.into()),
+            Ok(_) => {}
+        }
     }
     remove(pod_volume).await
+}
+
+/// Returns whether a boot has ended the staging, so that a driver which keeps refusing to undo it
+/// need not keep the volume from other nodes.
+async fn is_of_earlier_boot(pod_volume: &PodVolume<'_>) -> Result<bool, Error> {
+    let path = pod_volume.paths().staging(&pod_volume.volume);
+    let directory = pod_volume.paths().staging_data(&pod_volume.volume);
+    let boot_id = pod_volume.manager.options.boot_id.clone();
+    Ok(in_background(move || {
+        let is_earlier = volume_data::read_boot(&directory).is_some_and(|boot| boot != boot_id);
+        Ok(is_earlier && mounts_below(&path)?.is_empty())
+    })
+    .await?)
 }
 
 /// Removes what [`stage`] created.

@@ -8,6 +8,7 @@ use kontiki_kubelet_core::state_file::write_durably;
 use super::volume::CsiVolume;
 
 const FILE: &str = "vol_data.json";
+const BOOT_FILE: &str = "boot-id";
 
 /// A file for a staged file system.
 pub(super) fn staged(volume: &CsiVolume, selinux_context: Option<&str>) -> Vec<u8> {
@@ -45,12 +46,24 @@ pub(super) fn write(directory: &Path, data: &[u8]) -> io::Result<()> {
     write_durably(&directory.join(FILE), data)
 }
 
+/// Notes the boot in which a volume is staged.
+pub(super) fn write_boot(directory: &Path, boot_id: &str) -> io::Result<()> {
+    write_durably(&directory.join(BOOT_FILE), boot_id.as_bytes())
+}
+
+/// Returns `None` for a volume that release 0.3.0 or an earlier one has staged.
+pub(super) fn read_boot(directory: &Path) -> Option<String> {
+    fs::read_to_string(directory.join(BOOT_FILE)).ok()
+}
+
 pub(super) fn exists(directory: &Path) -> bool {
     directory.join(FILE).exists()
 }
 
-/// Removes the file, and the directory if it is empty then.
+/// Removes the files, and the directory if it is empty then.
 pub(super) fn remove(directory: &Path) -> io::Result<()> {
+    // Only staged volumes have this one, and the next staging replaces it.
+    let _ = fs::remove_file(directory.join(BOOT_FILE));
     match fs::remove_file(directory.join(FILE)).and_then(|()| fs::remove_dir(directory)) {
         Err(error)
             if !matches!(

@@ -24,6 +24,7 @@ pub(crate) struct VolumesInUse {
     state: Mutex<State>,
     /// Notified when the Node's status has changed, which tells what is attached.
     pub(super) node_changed: Arc<Notify>,
+    pub(crate) unstage_failed: Notify,
 }
 
 #[derive(Default)]

@@ -4,19 +4,24 @@ use super::{in_use::Use, records};
 use crate::{Error, VolumeManager, filesystem, in_background, metrics::observe_storage_operation};
 
 /// Tears down volumes of a pod, including volumes that an earlier kubelet set up. Containers must
-/// have exited, and subPath mounts must be gone. Tries every volume, and returns the first error.
+/// have exited, and subPath mounts must be gone. Tries every volume, and returns the first error,
+/// which is [`Error::StillStaged`] only if every volume has left the pod.
 pub(crate) async fn tear_down_all(manager: &VolumeManager, volumes: Vec<Use>) -> Result<(), Error> {
     let mut outcome = Ok(());
+    let mut unstaging = Ok(());
     volumes.iter().for_each(|volume_use| volume_use.unneeded.cancel());
     for volume_use in volumes {
         let _lock = volume_use.call.lock().await;
-        let torn_down = tear_down(manager, &volume_use).await.map_err(|reason| {
-            let name = volume_use.record.volume.spec_name();
-            Error::TearDown { name: name.to_owned(), source: Box::new(reason) }
-        });
-        outcome = outcome.and(torn_down);
+        let name = volume_use.record.volume.spec_name().to_owned();
+        match tear_down(manager, &volume_use).await {
+            Ok(()) => {}
+            Err(error @ Error::StillStaged { .. }) => unstaging = unstaging.and(Err(error)),
+            Err(error) => {
+                outcome = outcome.and(Err(Error::TearDown { name, source: Box::new(error) }))
+            }
+        }
     }
-    outcome
+    outcome.and(unstaging)
 }
 
 async fn tear_down(manager: &VolumeManager, volume_use: &Use) -> Result<(), Error> {
@@ -38,7 +43,11 @@ async fn tear_down(manager: &VolumeManager, volume_use: &Use) -> Result<(), Erro
             // Even a failed call may have unmounted the volume, so the next pod must stage it
             // again.
             *is_staged = false;
-            observe_storage_operation(&name, unstage, plugin.unstage(manager, volume)).await?;
+            let call = observe_storage_operation(&name, unstage, plugin.unstage(manager, volume));
+            call.await.map_err(|error| Error::StillStaged {
+                name: volume.spec_name().to_owned(),
+                source: Box::new(error),
+            })?;
         }
     }
     let removed = volume.clone();
