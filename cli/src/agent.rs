@@ -2,6 +2,7 @@
 
 pub(crate) mod allocator;
 mod confirmations;
+mod copy_ports;
 pub(crate) mod hollow;
 mod host_ports;
 mod member;

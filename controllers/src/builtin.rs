@@ -49,6 +49,7 @@ pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
         Box::new(podgc::PodGarbageCollector::new(options)),
         Box::new(replicaset::ReplicaSetController),
         Box::new(persistentvolume::Provisioner::new(options)),
+        Box::new(persistentvolume::Converter::new(options)),
         Box::new(persistentvolume::Failover),
         Box::new(replicaset::ReplicationManager),
         Box::new(resourcemetrics::ResourceMetricsController),

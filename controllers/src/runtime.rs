@@ -1,5 +1,6 @@
 //! Runs the controllers: informers, queues, workers, execution of plans, metrics.
 
+mod copy_metrics;
 pub(crate) mod custom_informers;
 mod deadlines;
 pub(crate) mod execute;

@@ -1,12 +1,12 @@
 //! Expands volumes whose claims ask for more.
 //!
-//! Local volumes get their new size here, and their node's kubelet grows the file system, as Kubernetes
+//! Local and replicated volumes get their new size here, and their node's kubelet grows the file system, as Kubernetes
 //! does for volumes that a node expands. All others are expanded by their CSI driver's resizer.
 
 use kontiki_api::{
     Object,
     local_volumes::{PROVISIONED_BY, PROVISIONER},
-    meta,
+    meta, replicated_volumes,
 };
 use kontiki_json::{Value, json};
 
@@ -78,7 +78,7 @@ impl Controller for VolumeExpander {
 }
 
 fn is_local(volume: &PersistentVolume) -> bool {
-    volume.annotation(PROVISIONED_BY) == Some(PROVISIONER)
+    matches!(volume.annotation(PROVISIONED_BY), Some(PROVISIONER | replicated_volumes::PROVISIONER))
 }
 
 fn is_unfinished(volume: &PersistentVolume) -> bool {

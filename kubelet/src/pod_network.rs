@@ -10,6 +10,8 @@ use std::{
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 
+use crate::volumes::ReservePorts;
+
 /// A future that resolves when the network is prepared, or fails with the reason why the pod must
 /// not start yet.
 type Prepared = BoxFuture<'static, Result<(), &'static str>>;
@@ -39,6 +41,7 @@ pub struct PodNetwork {
     await_services: Option<Arc<AwaitServices>>,
     forward: Option<Arc<Forward>>,
     withdraw: Option<Arc<Withdraw>>,
+    reserve_copy_ports: Option<ReservePorts>,
 }
 
 impl PodNetwork {
@@ -73,6 +76,19 @@ impl PodNetwork {
         withdraw: impl Fn(&Arc<Pod>) -> Option<Withdrawn> + Send + Sync + 'static,
     ) -> PodNetwork {
         PodNetwork { withdraw: Some(Arc::new(withdraw)), ..self }
+    }
+
+    /// Sets the callback that runs before a copy of a replicated volume connects.
+    pub fn with_copy_ports(
+        self,
+        reserve: impl Fn() -> Forwarded + Send + Sync + 'static,
+    ) -> PodNetwork {
+        PodNetwork { reserve_copy_ports: Some(Arc::new(reserve)), ..self }
+    }
+
+    pub(crate) fn copy_port_reservation(&self) -> ReservePorts {
+        let nothing = || -> Forwarded { Box::pin(std::future::ready(Ok(()))) };
+        self.reserve_copy_ports.clone().unwrap_or_else(|| Arc::new(nothing))
     }
 
     pub(crate) fn withdrawn(&self, pod: &Arc<Pod>) -> Option<Withdrawn> {

@@ -130,6 +130,9 @@ async fn start_loops(context: &Arc<Context>, tasks: &Tasks) {
     run_if_enabled("replicated volumes", |context| {
         Box::pin(context.volumes.clone().sync_replicated_volumes())
     });
+    run_if_enabled("room for copies", |context| {
+        Box::pin(context.volumes.clone().measure_room_for_copies())
+    });
     run("fenced pods", |context| Box::pin(context.fencing.clone().sync_periodically()));
     run("device plugins", |context| Box::pin(context.devices.clone().serve_registration()));
     run("pod resources", |context| Box::pin(pod_resources::serve(context)));

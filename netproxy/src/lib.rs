@@ -20,6 +20,7 @@ pub mod announce;
 pub mod command;
 mod connection_limit;
 pub mod conntrack;
+pub mod copy_ports;
 pub mod dns;
 pub mod firewall;
 mod forwarding;

@@ -15,6 +15,7 @@ macro_rules! tables {
 tables! {
     SERVICES = "inet" "kontiki";
     CONNECTION_LIMIT = "inet" "kontiki-connection-limit";
+    COPY_PORTS = "inet" "kontiki-copy-ports";
     DNS = "inet" "kontiki-dns";
     /// These tables use `dup`, which the family `inet` does not have.
     FORWARDING_V4 = "ip" "kontiki-forwarding";

@@ -35,8 +35,8 @@ pub struct NodeAttributes {
     pub images: BTreeMap<Arc<str>, i64>,
     /// Whether its kubelet makes volumes of the StorageClass `local`.
     pub makes_local_volumes: bool,
-    /// Whether it can hold a copy of a replicated volume.
-    pub holds_copies: bool,
+    /// The bytes that new copies of replicated volumes may take, unless it can hold none.
+    pub room_for_copies: Option<u64>,
 }
 
 impl NodeAttributes {
@@ -63,7 +63,7 @@ impl NodeAttributes {
                 })
                 .collect(),
             makes_local_volumes: directory.is_some_and(|path| path.starts_with('/')),
-            holds_copies: node.annotation(replicated_volumes::KEY_ANNOTATION).is_some(),
+            room_for_copies: replicated_volumes::room(node),
         }
     }
 

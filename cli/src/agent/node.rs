@@ -85,6 +85,7 @@ pub(crate) fn start(
     let network = PodNetwork::new(prepare).with_services(move |pod| view.caught_up(pod).boxed());
     let network =
         confirmations::connect(network, &feed, &identity.heartbeats, is_free, &mut channels);
+    let network = super::copy_ports::start(network, &identity.cluster, tasks);
     let options = kontiki_kubelet::Options {
         pod_network: host_ports::start(network, &identity.addresses, &identity.cluster, tasks),
         pod_mtu: Some(proxy.pod_mtu()),

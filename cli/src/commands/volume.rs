@@ -18,6 +18,8 @@ pub(super) enum Verb {
     Promote(command::Promote),
     /// Restore the volumes of a lost node from their last backups
     Recover(restore::Recover),
+    /// Give the local volume of a claim a second copy, and restart its pods
+    Replicate(command::Replicate),
 }
 
 pub(super) fn run(verb: Verb) -> Result<ExitCode> {
@@ -25,6 +27,7 @@ pub(super) fn run(verb: Verb) -> Result<ExitCode> {
         Verb::List(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
         Verb::Move(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
         Verb::Promote(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
+        Verb::Replicate(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
         Verb::Recover(arguments) => block_on(restore::recover(arguments)),
     }
 }

@@ -296,7 +296,8 @@ secrets ["type" "data"], keep kept::keep_secret;
 ServiceCIDR                "networking.k8s.io" "v1" "servicecidrs" false,
 service_cidrs ["spec" "status"];
 StorageClass               "storage.k8s.io" "v1" "storageclasses" false,
-storage_classes ["mountOptions" "provisioner" "reclaimPolicy" "volumeBindingMode"];
+storage_classes ["allowedTopologies" "mountOptions" "parameters" "provisioner"
+"reclaimPolicy" "volumeBindingMode"];
 VolumeAttachment           "storage.k8s.io" "v1" "volumeattachments" false,
 volume_attachments ["spec" "status"];
 VolumeAttributesClass      "storage.k8s.io" "v1" "volumeattributesclasses" false,

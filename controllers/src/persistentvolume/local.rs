@@ -24,7 +24,7 @@ use crate::{
 const HOSTNAME: &str = "kubernetes.io/hostname";
 /// How long a Node must be missing before its local volumes are given up. A running kubelet
 /// recreates a Node that was deleted by mistake.
-const QUARANTINE: Duration = Duration::from_secs(40);
+pub(super) const QUARANTINE: Duration = Duration::from_secs(40);
 
 /// The node that has a local volume.
 pub(super) fn node(volume: &PersistentVolume) -> Option<&str> {
@@ -107,7 +107,7 @@ pub(super) fn create(
 /// Returns whether the claim's data source is a claim or a VolumeSnapshot, in which case
 /// `controllers/volumes` provisions the volume. The API server copies a same-namespace
 /// `dataSourceRef` to `dataSource`.
-fn is_copy(spec: &Value) -> bool {
+pub(super) fn is_copy(spec: &Value) -> bool {
     let text = |field: &str| spec["dataSource"][field].as_str().unwrap_or_default();
     matches!(
         (text("apiGroup"), text("kind")),
@@ -160,6 +160,16 @@ pub(super) fn choose_again(claim: &PersistentVolumeClaim, message: String) -> Pl
     plan
 }
 
+/// Returns the `nodeAffinity` of a volume that pods on these nodes can use.
+pub(super) fn affinity(nodes: &[&Node]) -> Value {
+    let hostnames = Vec::from_iter(nodes.iter().map(|node| {
+        let label = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME));
+        label.map_or(node.name(), String::as_str)
+    }));
+    let expression = json!({"key": HOSTNAME, "operator": "In", "values": hostnames});
+    json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [expression]}]}})
+}
+
 /// Returns a volume that pods on these nodes can use. Its metadata has only the name.
 pub(super) fn new_volume(
     claim: &PersistentVolumeClaim,
@@ -169,19 +179,14 @@ pub(super) fn new_volume(
 ) -> PersistentVolume {
     let name = volume_name(claim.uid());
     let metadata = ObjectMeta { name: Some(name.clone()), ..ObjectMeta::default() };
-    let hostnames = Vec::from_iter(nodes.iter().map(|node| {
-        let label = node.metadata.labels.as_ref().and_then(|labels| labels.get(HOSTNAME));
-        label.map_or(node.name(), String::as_str)
-    }));
     let policy = class.field("reclaimPolicy").as_str().unwrap_or("Delete");
     let (requested, spec) = (&claim.spec()["resources"]["requests"]["storage"], claim.spec());
-    let expression = json!({"key": HOSTNAME, "operator": "In", "values": hostnames});
     let spec: Value = json!({
         "accessModes": spec["accessModes"],
         "capacity": {"storage": requested},
         "claimRef": bind::claim_ref(claim),
         "local": {"path": volume_path(directory, &name)},
-        "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [expression]}]}},
+        "nodeAffinity": affinity(nodes),
         "persistentVolumeReclaimPolicy": policy,
         "storageClassName": class.name(),
         "volumeMode": volume_mode(spec),

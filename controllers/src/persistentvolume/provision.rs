@@ -37,10 +37,12 @@ pub(super) fn plan(cache: &ClusterCache, claim: &PersistentVolumeClaim) -> Plan 
         let message = format!("storageclass.storage.k8s.io {:?} not found", claim.class());
         return failed(claim, message);
     };
-    if class.provisioner() == local_volumes::PROVISIONER {
+    let is_replicated = class.provisioner() == replicated_volumes::PROVISIONER;
+    let is_filled_first = is_replicated && local::is_copy(claim.spec());
+    if class.provisioner() == local_volumes::PROVISIONER || is_filled_first {
         return local::provision(cache, claim, class);
     }
-    if class.provisioner() == replicated_volumes::PROVISIONER {
+    if is_replicated {
         return claim::waiting(
             claim,
             None,

@@ -1,11 +1,16 @@
 //! Replicated volumes: the leader creates the objects and asks for takeovers, and the kubelets of
 //! the two copies do the rest.
 
+mod conversion;
 mod failover;
+mod nodes;
 mod placement;
+mod replacement;
+mod settings;
 #[cfg(test)]
 mod tests;
+mod users;
 
-pub(crate) use self::{failover::Failover, placement::Provisioner};
+pub(crate) use self::{conversion::Converter, failover::Failover, placement::Provisioner};
 
 const NAME: &str = "replicated-volume-controller";

@@ -14,6 +14,7 @@ use prometheus::{
     proto::MetricFamily,
 };
 
+use super::copy_metrics;
 use crate::{
     cluster_cache::{ClusterCache, PersistentVolume, attributes_class, volume_mode},
     resourceclaim::{POD_CLAIM_NAME, wants_admin_access},
@@ -52,7 +53,8 @@ impl Collector for VolumeCounts {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let Some(cache) = self.cache.lock().upgrade() else { return Vec::new() };
-        let counts = families(&cache.read());
+        let mut counts = families(&cache.read());
+        counts.extend(copy_metrics::families(&cache.read()));
         counts.iter().flat_map(Collector::collect).collect()
     }
 }

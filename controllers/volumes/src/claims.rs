@@ -6,12 +6,12 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kontiki_api::{
     Object,
-    local_volumes::{PROVISIONER, READY_ANNOTATION, volume_name},
+    local_volumes::{PROVISIONER, volume_name},
 };
 use kontiki_client::{ObjectKey, Store};
 use kontiki_transfer::state::{SOURCE, Source, is_held};
 
-use crate::objects::{annotation, node_of};
+use crate::objects::{annotation, data_node, is_made};
 
 pub(crate) const SNAPSHOT_GROUP: &str = "snapshot.storage.k8s.io";
 
@@ -43,7 +43,7 @@ pub(crate) struct Claims {
 
 impl Claims {
     pub(crate) fn volume(&self, name: &str) -> Option<Arc<PersistentVolume>> {
-        self.volumes.get(&ObjectKey::new("", name)).filter(|volume| node_of(volume).is_some())
+        self.volumes.get(&ObjectKey::new("", name)).filter(|volume| data_node(volume).is_some())
     }
 
     /// Returns the local volume that a claim is bound to, if any. The volume has to name the claim
@@ -106,9 +106,5 @@ pub(crate) fn awaits(volume: &PersistentVolume, source: &Source) -> bool {
 
 /// Returns whether the volume's image file is ready on the volume's node.
 pub(crate) fn has_image(volume: &PersistentVolume) -> bool {
-    annotation(volume, READY_ANNOTATION).is_some() && !is_held(volume.metadata.annotations.as_ref())
-}
-
-pub(crate) fn volume_mode(volume: &PersistentVolume) -> &str {
-    volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()).unwrap_or("Filesystem")
+    is_made(volume) && !is_held(volume.metadata.annotations.as_ref())
 }

@@ -2,6 +2,7 @@
 //! be interrupted.
 
 mod promote;
+mod replicate;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
@@ -9,12 +10,15 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kontiki_api::Object;
 use kontiki_client::{Client, ListOptions, ObjectKey, Patch};
-use kontiki_command::{render, session::ConnectionArguments};
+use kontiki_command::{
+    render,
+    session::{ConnectionArguments, Session},
+};
 use kontiki_json::json;
 use kontiki_replication::Copies;
 use kontiki_transfer::state::{self, Activity, LAST_BACKUP, MOVE, PROGRESS, Phase, SOURCE, Saved};
 
-pub use self::promote::Promote;
+pub use self::{promote::Promote, replicate::Replicate};
 use crate::{
     objects::{self, annotation, node_of, stored},
     progress,
@@ -123,6 +127,20 @@ impl Move {
         current.cancel |= self.cancel && current.phase != Phase::Cleaning;
         Ok(Some(current))
     }
+}
+
+/// Returns the key of the claim that an argument names, and the volume that is bound to it.
+async fn bound_volume(session: &Session, argument: &str) -> Result<(ObjectKey, PersistentVolume)> {
+    let client = &session.client;
+    let claim =
+        client.get::<PersistentVolumeClaim>(&session.namespace, claim_name(argument)).await?;
+    let key = ObjectKey::from_object(&claim);
+    let name = claim.spec.and_then(|spec| spec.volume_name);
+    let name = name.with_context(|| format!("claim {key} has no volume yet"))?;
+    let volume = client.get::<PersistentVolume>("", &name).await?;
+    let is_bound = objects::claim_of(&volume).as_ref() == Some(&key);
+    ensure!(is_bound, "claim {key} is not bound to volume {name}");
+    Ok((key, volume))
 }
 
 fn claim_name(argument: &str) -> &str {

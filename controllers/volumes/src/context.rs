@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kontiki_api::{cluster_version::Feature, local_volumes::NODE_LABEL};
+use kontiki_api::cluster_version::Feature;
 use kontiki_apiserver::ApiServer;
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Client, Informer, Leadership, ListOptions, Store, Term};
@@ -19,7 +19,7 @@ pub struct Context {
     /// A client whose writes are rejected once the term has ended.
     pub client: Client,
     pub nodes: Nodes,
-    /// The cache of local PersistentVolumes. It includes all writes of earlier terms.
+    /// The cache of PersistentVolumes. It includes all writes of earlier terms.
     pub volumes: Store<PersistentVolume>,
     /// The term's tasks, which are told to stop when the term ends.
     pub tasks: Tasks,
@@ -91,7 +91,7 @@ impl Leader {
         // A child group is cancelled with its parent, but the parent does not wait for it. So a
         // transfer delays neither the next term nor the shutdown.
         let tasks = term.tasks.child();
-        let options = ListOptions::default().labels(NODE_LABEL);
+        let options = ListOptions::default();
         let volumes = Informer::start::<PersistentVolume>(self.client(), options, &tasks);
         volumes.synced().await;
         let store = self.store.clone();

@@ -25,7 +25,7 @@ use crate::{
     claims::{Claims, DataSource, awaited, has_image, is_handed_over, named_volume},
     context::{Backups, Context},
     nodes,
-    objects::{annotation, claim_of, image_size, node_of},
+    objects::{annotation, claim_of, data_node, image_size, node_of},
     progress::{PermanentFailure, Publisher},
     workers::{self, Plan},
     writes::{Write, has_finalizer},
@@ -219,7 +219,7 @@ impl Filler {
                     image_size(&original) <= size,
                     "the volume {name} has grown. Create the clone again, with its new size"
                 );
-                (node_of(&original).unwrap_or_default().to_owned(), File::Image(name))
+                (data_node(&original).unwrap_or_default().to_owned(), File::Image(name))
             }
         };
         let to =

@@ -6,7 +6,7 @@
 
 mod finish;
 mod plan;
-mod pods;
+pub(crate) mod pods;
 mod record;
 mod transfer;
 

@@ -11,12 +11,14 @@ use kontiki_api::{
         READY_ANNOTATION, volume_path,
     },
     quantity::Quantity,
+    replicated_volumes::REPLICATE,
     selector::{NodeTerm, Selector},
     taints::{self, tolerates},
 };
 use kontiki_client::ObjectKey;
 use kontiki_command::render::some_of;
 use kontiki_json::json;
+use kontiki_replication::{Copies, StoredRecord};
 use kontiki_transfer::state::{SOURCE, Source};
 use serde::de::DeserializeOwned;
 
@@ -37,6 +39,25 @@ pub fn stored<T: DeserializeOwned>(volume: &PersistentVolume, key: &str) -> Opti
 pub fn node_of(volume: &PersistentVolume) -> Option<&str> {
     let node = volume.metadata.labels.as_ref()?.get(NODE_LABEL)?;
     (annotation(volume, PROVISIONED_BY) == Some(PROVISIONER)).then_some(node.as_str())
+}
+
+/// Returns the node from which the data of a local or replicated volume is read.
+pub fn data_node(volume: &PersistentVolume) -> Option<&str> {
+    node_of(volume).or_else(|| Copies::of(volume).map(|copies| copies.writer))
+}
+
+pub(crate) fn volume_mode(volume: &PersistentVolume) -> &str {
+    volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()).unwrap_or("Filesystem")
+}
+
+/// Returns whether a node has made the volume, so that it is no longer new.
+pub fn is_made(volume: &PersistentVolume) -> bool {
+    let is_usable = |stored: StoredRecord| {
+        let is_block = volume_mode(volume) == "Block";
+        stored.is_formatted || (is_block && stored.ports[stored.record.writer as usize].is_some())
+    };
+    annotation(volume, READY_ANNOTATION).is_some()
+        || StoredRecord::read(volume).is_some_and(is_usable)
 }
 
 /// Returns the key of a volume's claim. Returns `None` for a released volume, because a claim of
@@ -88,6 +109,12 @@ pub fn new_volume(
     }))?;
     place(&mut volume, node)?;
     Ok(volume)
+}
+
+/// Makes a local volume become a replicated one as soon as it has its data.
+pub fn ask_for_replication(volume: &mut PersistentVolume) {
+    let annotations = volume.metadata.annotations.get_or_insert_default();
+    annotations.insert(REPLICATE.to_owned(), "true".to_owned());
 }
 
 /// Sets the label, affinity and path of a volume to those of a node.

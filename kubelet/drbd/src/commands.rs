@@ -20,8 +20,10 @@ enum Command {
     Connect = 10,
     Disconnect = 11,
     Attach = 12,
+    Resize = 13,
     Primary = 14,
     Secondary = 15,
+    Compare = 17,
     Detach = 18,
     ResumeIo = 24,
     Down = 27,
@@ -147,6 +149,7 @@ pub(crate) fn connect(resource: &str, link: &Link, discards: bool) -> Result<(),
     const NETWORK_SETTINGS: u16 = 5;
     const SECRET: u16 = 1;
     const HMAC: u16 = 2;
+    const CHECKSUM_OF_COMPARISONS: u16 = 4;
     const CONNECT_INTERVAL_SECONDS: u16 = 7;
     const TIMEOUT_TENTHS: u16 = 8;
     const PING_INTERVAL_SECONDS: u16 = 9;
@@ -156,6 +159,7 @@ pub(crate) fn connect(resource: &str, link: &Link, discards: bool) -> Result<(),
     let settings = Attributes::default()
         .text(SECRET, &link.secret)
         .text(HMAC, "sha256")
+        .text(CHECKSUM_OF_COMPARISONS, "crc32c")
         .number(CONNECT_INTERVAL_SECONDS, 1)
         .number(TIMEOUT_TENTHS, 25)
         .number(TIMEOUTS_MAX, 2)
@@ -180,6 +184,19 @@ pub(crate) fn set_role(minor: u32, is_primary: bool) -> Result<(), Error> {
     const ROLE_SETTINGS: u16 = 6;
     let command = if is_primary { Command::Primary } else { Command::Secondary };
     send(command, minor, &Attributes::default().nested(ROLE_SETTINGS, &forced(false)))
+}
+
+/// Grows the device to what both copies have. The new part is zeros on both, so it is not copied.
+pub(crate) fn resize(minor: u32) -> Result<(), Error> {
+    const RESIZE_SETTINGS: u16 = 7;
+    const NO_RESYNC: u16 = 3;
+    let settings = Attributes::default().flag(NO_RESYNC, true);
+    send(Command::Resize, minor, &Attributes::default().nested(RESIZE_SETTINGS, &settings))
+}
+
+/// Begins to compare the copies, or goes on where a comparison was interrupted.
+pub(crate) fn compare(minor: u32) -> Result<(), Error> {
+    send(Command::Compare, minor, &Attributes::default())
 }
 
 /// Drops the disk without waiting for it.

@@ -5,13 +5,16 @@
 //! metadata   DRBD's identifiers of histories, its activity log and its bitmap
 //! probe      one block, for tests of the disk
 //! ```
+//!
+//! The file `NAME.pair` beside the folder names the pair of nodes that the copy has last joined. It
+//! outlasts the folder, because it shows that the other node of an older record is out of date.
 
 use std::{
     ffi::OsStr,
     fs::{self, File},
     io,
     num::NonZeroU64,
-    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::Mutex,
 };
@@ -25,13 +28,16 @@ const PROBE: [u8; 4096] = [0; 4096];
 /// A bit of the bitmap stands for 4 KiB.
 const BYTES_PER_BITMAP_BYTE: u64 = 8 * 4096;
 
-type CheckRoom = fn(&Path, u64) -> io::Result<()>;
+/// Two copies must not count on the same free space.
+static ALLOCATING: Mutex<()> = Mutex::new(());
+
+pub(crate) type CheckRoom = fn(&Path, u64) -> io::Result<()>;
 
 /// What new files claim about their data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum History {
-    /// The volume is new and all zeros. Copies with the same number need no first
-    /// resynchronisation.
+    /// The data is the volume's. Copies of a new volume are all zeros and have the same number, so
+    /// they need no first resynchronisation.
     Begins(NonZeroU64),
     /// The data has to come from the peer.
     Unknown,
@@ -45,7 +51,7 @@ impl Files {
         Files(directory)
     }
 
-    pub(crate) fn data(&self) -> PathBuf {
+    pub fn data(&self) -> PathBuf {
         self.0.join("data")
     }
 
@@ -60,11 +66,60 @@ impl Files {
         if self.0.try_exists().map_err(failed())? {
             return Ok(());
         }
+        self.make(history, |next| {
+            let _allocating = ALLOCATING.lock();
+            check_room(&next.0, size)?;
+            allocate(&next.data(), size)
+        })
+    }
+
+    /// Makes the folder with the image of a local volume as its data, and then removes the image's
+    /// name. An interrupted call can be repeated.
+    pub fn take_image(
+        &self,
+        image: &Path,
+        history: NonZeroU64,
+        check_room: CheckRoom,
+    ) -> Result<(), Error> {
+        let failed = || cannot(format!("make {} a copy", image.display()));
+        if !self.data().try_exists().map_err(failed())? {
+            // An administrator may have moved the data back, and left the rest.
+            self.remove()?;
+            self.make(History::Begins(history), |next| {
+                fs::hard_link(image, next.data())?;
+                reserve_all(&next.data(), check_room)
+            })?;
+        }
+        let remove_name = || {
+            if fs::metadata(image)?.ino() != fs::metadata(self.data())?.ino() {
+                let folder = self.0.display();
+                return Err(io::Error::other(format!("{folder} has other data; move it away")));
+            }
+            fs::remove_file(image)?;
+            kontiki_base::fs::sync_directory(&image.with_file_name(""))
+        };
+        remove_name().map_err(failed())
+    }
+
+    fn make(
+        &self,
+        history: History,
+        make_data: impl FnOnce(&Files) -> io::Result<()>,
+    ) -> Result<(), Error> {
+        let failed = || cannot(format!("make a copy in {}", self.0.display()));
         let next = Files(self.0.with_added_extension("next"));
-        let filled = next
-            .allocate(size, check_room)
-            .map_err(failed())
-            .and_then(|()| next.label(size, history));
+        let allocate_all = || {
+            remove_folder(&next.0)?;
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&next.0)?;
+            make_data(&next)?;
+            let size = fs::metadata(next.data())?.len();
+            allocate(&next.metadata(), metadata_size(size))?;
+            allocate(&next.0.join("probe"), PROBE.len() as u64)?;
+            // The folders above may be new as well.
+            next.0.ancestors().take(4).try_for_each(kontiki_base::fs::sync_directory)?;
+            Ok(size)
+        };
+        let filled = allocate_all().map_err(failed()).and_then(|size| next.label(size, history));
         if filled.is_err() {
             // A failed allocation keeps what it has got, which may be the rest of the disk.
             let _ = remove_folder(&next.0);
@@ -73,19 +128,52 @@ impl Files {
         kontiki_base::fs::rename(&next.0, &self.0).map_err(failed())
     }
 
-    fn allocate(&self, size: u64, check_room: CheckRoom) -> io::Result<()> {
-        // Two copies must not count on the same free space.
-        static ALLOCATING: Mutex<()> = Mutex::new(());
-        remove_folder(&self.0)?;
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
-        let allocating = ALLOCATING.lock();
-        check_room(&self.0, size)?;
-        allocate(&self.data(), size)?;
-        drop(allocating);
-        allocate(&self.metadata(), (size / BYTES_PER_BITMAP_BYTE).next_multiple_of(MIB) + MIB)?;
-        allocate(&self.0.join("probe"), PROBE.len() as u64)?;
-        // The folders above may be new as well.
-        self.0.ancestors().take(4).try_for_each(kontiki_base::fs::sync_directory)
+    /// Makes an earlier copy one whose data has to come from the peer. Until that arrives, the data
+    /// stays as it is, since it may be the only fallback.
+    pub fn forget_history(&self) -> Result<(), Error> {
+        let exists = self.0.try_exists().map_err(cannot(format!("find {}", self.0.display())))?;
+        if exists { self.change_metadata(&["create-md"]) } else { Ok(()) }
+    }
+
+    /// Adds zeros to the data. The metadata grows first, because DRBD attaches no data without a
+    /// bitmap for all of it.
+    pub(crate) fn enlarge(&self, size: u64, check_room: CheckRoom) -> Result<(), Error> {
+        let enlarge = || {
+            let _allocating = ALLOCATING.lock();
+            let missing = size.saturating_sub(fs::metadata(self.data())?.len());
+            if missing > 0 {
+                check_room(&self.0, missing)?;
+            }
+            extend(&self.metadata(), metadata_size(size))?;
+            extend(&self.data(), size)
+        };
+        enlarge().map_err(cannot(format!("grow {} to {size} bytes", self.0.display())))
+    }
+
+    /// Returns the pair that the copy has last joined. One that cannot be read is no record's.
+    pub fn pair(&self) -> u64 {
+        match fs::read_to_string(self.pair_file()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+            read => read.ok().and_then(|text| text.parse().ok()).unwrap_or(u64::MAX),
+        }
+    }
+
+    pub fn set_pair(&self, pair: u64) -> Result<(), Error> {
+        let file = self.pair_file();
+        let written = kontiki_base::fs::write_atomic(&file, pair.to_string(), 0o600);
+        written.map_err(cannot(format!("write {}", file.display())))
+    }
+
+    pub fn forget_pair(&self) -> Result<(), Error> {
+        let file = self.pair_file();
+        match fs::remove_file(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(cannot(format!("remove {}", file.display()))),
+        }
+    }
+
+    fn pair_file(&self) -> PathBuf {
+        self.0.with_added_extension("pair")
     }
 
     fn label(&self, size: u64, history: History) -> Result<(), Error> {
@@ -140,9 +228,44 @@ impl Files {
 /// Makes a file whose space is reserved and whose writes are synchronous.
 fn allocate(path: &Path, size: u64) -> io::Result<()> {
     let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
-    fallocate(&file, FallocateFlags::empty(), 0, size)?;
-    ioctl_setflags(&file, ioctl_getflags(&file)? | IFlags::SYNC)?;
+    reserve(&file, size)
+}
+
+fn reserve(file: &File, size: u64) -> io::Result<()> {
+    fallocate(file, FallocateFlags::empty(), 0, size)?;
+    ioctl_setflags(file, ioctl_getflags(file)? | IFlags::SYNC)?;
     file.sync_all()
+}
+
+/// Gives a sparse image all its blocks, and none that a snapshot has too.
+fn reserve_all(path: &Path, check_room: CheckRoom) -> io::Result<()> {
+    let file = File::options().write(true).open(path)?;
+    let found = file.metadata()?;
+    let _allocating = ALLOCATING.lock();
+    check_room(&path.with_file_name(""), found.len().saturating_sub(found.blocks() * 512))?;
+    match fallocate(&file, FallocateFlags::UNSHARE_RANGE, 0, found.len()) {
+        // ext4 shares no blocks.
+        Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => reserve(&file, found.len()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn extend(path: &Path, size: u64) -> io::Result<()> {
+    let file = File::options().write(true).open(path)?;
+    let old_size = file.metadata()?.len();
+    if old_size >= size {
+        return Ok(());
+    }
+    let reserved = fallocate(&file, FallocateFlags::KEEP_SIZE, old_size, size - old_size);
+    // After a failure this frees what the allocation has got, which may be the rest of the disk.
+    file.set_len(if reserved.is_ok() { size } else { old_size })?;
+    reserved?;
+    file.sync_all()
+}
+
+/// The first MiB has room for the identifiers and the activity log.
+fn metadata_size(data_size: u64) -> u64 {
+    (data_size / BYTES_PER_BITMAP_BYTE).next_multiple_of(4096) + MIB
 }
 
 fn remove_folder(path: &Path) -> io::Result<()> {
@@ -162,7 +285,7 @@ mod tests {
         let files = Files::new(root.path().join("pvc-1"));
         let no_room: CheckRoom = |_, _| Err(io::ErrorKind::StorageFull.into());
         let error = files.ensure(MIB, History::Unknown, no_room).unwrap_err();
-        assert!(error.to_string().contains("a copy of 1048576 bytes"), "{error}");
+        assert!(error.to_string().contains("make a copy in"), "{error}");
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
 
         fs::create_dir(&files.0).unwrap();

@@ -3,10 +3,11 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
+    sync::{Arc, Mutex},
 };
 
 use crate::{
-    Error,
+    Error, device_size,
     error::cannot,
     loop_device::LoopDevice,
     mapper::{self, Table},
@@ -19,17 +20,21 @@ pub struct Activity {
     pub is_busy: bool,
     /// Whether an access has failed, and waits for [`Layers::retry`].
     pub has_failed: bool,
+    /// The size of the device.
+    pub bytes: u64,
 }
 
 #[derive(Clone, Debug)]
 pub struct Layers {
     multipath: String,
     mirror: String,
+    /// Keeps a retry from giving the mirror the size that it had before it grew.
+    reloading: Arc<Mutex<()>>,
 }
 
 impl Layers {
     pub(crate) fn new(name: String) -> Layers {
-        Layers { mirror: format!("{name}-mirror"), multipath: name }
+        Layers { mirror: format!("{name}-mirror"), multipath: name, reloading: Arc::default() }
     }
 
     /// Makes the devices over a file, and returns the uppermost one.
@@ -38,18 +43,27 @@ impl Layers {
             let sectors = fs::metadata(file)?.len() / 512;
             let leg = LoopDevice::attach(file)?;
             let mirror = mapper::create(&self.mirror, &mirror_table(sectors, &leg.number()?))?;
-            let parameters =
-                format!("3 queue_if_no_path queue_mode bio 0 1 1 round-robin 0 1 0 {mirror}");
-            let table = Table { sectors, target: "multipath", parameters };
-            let folder = fs::canonicalize(sysfs(&mapper::create(&self.multipath, &table)?))?;
-            // A discard would give the file's reserved space away.
-            fs::write(folder.join("queue/discard_max_bytes"), "0")?;
-            // A page that changes while it is being sent would make the copies differ. DRBD asks for
-            // stable pages itself, but some kernels replace its flags by those of this device.
-            fs::write(folder.join("queue/stable_writes"), "1")?;
-            io::Result::Ok(Path::new("/dev").join(folder.file_name().unwrap_or_default()))
+            let number = mapper::create(&self.multipath, &multipath_table(sectors, &mirror))?;
+            configure_queue(&number)?;
+            device_file(&number)
         };
         create().map_err(cannot(format!("make a device of {}", file.display())))
+    }
+
+    /// Makes the devices as large as their file is now.
+    pub(crate) fn enlarge(&self, file: &Path) -> Result<(), Error> {
+        let enlarge = || {
+            let sectors = fs::metadata(file)?.len() / 512;
+            let mirror = mapper::find(&self.mirror)?.ok_or(io::ErrorKind::NotFound)?;
+            let leg = leg_of(&mirror)?;
+            LoopDevice::follow_file(&device_file(&leg)?)?;
+            let reloading = self.reloading.lock();
+            mapper::load(&self.mirror, &mirror_table(sectors, &leg))?;
+            drop(reloading);
+            mapper::load_holding(&self.multipath, &multipath_table(sectors, &mirror))?;
+            configure_queue(&mapper::find(&self.multipath)?.ok_or(io::ErrorKind::NotFound)?)
+        };
+        enlarge().map_err(cannot(format!("grow the device {}", self.multipath)))
     }
 
     /// Returns the device's accesses. There are none if it does not exist.
@@ -59,7 +73,8 @@ impl Layers {
                 return io::Result::Ok(Activity::default());
             };
             let statistics = fs::read_to_string(sysfs(&number).join("stat"))?;
-            Ok(parse_activity(&statistics, &mapper::status(&self.multipath)?))
+            let bytes = device_size(&device_file(&number)?);
+            Ok(Activity { bytes, ..parse_activity(&statistics, &mapper::status(&self.multipath)?) })
         };
         match read() {
             // The device is being made or removed.
@@ -74,9 +89,9 @@ impl Layers {
     pub fn retry(&self) -> Result<(), Error> {
         let retry = || {
             let mirror = mapper::find(&self.mirror)?.ok_or(io::ErrorKind::NotFound)?;
+            let _reloading = self.reloading.lock();
             let sectors = read_line(&sysfs(&mirror).join("size"))?;
-            let leg = fs::read_dir(sysfs(&mirror).join("slaves"))?.next();
-            let leg = read_line(&leg.ok_or(io::ErrorKind::NotFound)??.path().join("dev"))?;
+            let leg = leg_of(&mirror)?;
             // A mirror whose last leg has failed refuses all writes until it is loaded again.
             let sectors = sectors.parse().map_err(io::Error::other)?;
             mapper::load(&self.mirror, &mirror_table(sectors, &leg))?;
@@ -117,6 +132,29 @@ fn mirror_table(sectors: u64, leg: &str) -> Table<'static> {
     Table { sectors, target: "raid", parameters: format!("raid1 2 0 nosync 2 - {leg} - -") }
 }
 
+fn multipath_table(sectors: u64, mirror: &str) -> Table<'static> {
+    let parameters = format!("3 queue_if_no_path queue_mode bio 0 1 1 round-robin 0 1 0 {mirror}");
+    Table { sectors, target: "multipath", parameters }
+}
+
+fn configure_queue(number: &str) -> io::Result<()> {
+    // A discard would give the file's reserved space away.
+    fs::write(sysfs(number).join("queue/discard_max_bytes"), "0")?;
+    // A page that changes while it is being sent would make the copies differ. DRBD asks for
+    // stable pages itself, but some kernels replace its flags by those of this device.
+    fs::write(sysfs(number).join("queue/stable_writes"), "1")
+}
+
+/// Returns the loop device below a mirror, as `MAJOR:MINOR`.
+fn leg_of(mirror: &str) -> io::Result<String> {
+    let leg = fs::read_dir(sysfs(mirror).join("slaves"))?.next();
+    read_line(&leg.ok_or(io::ErrorKind::NotFound)??.path().join("dev"))
+}
+
+fn device_file(number: &str) -> io::Result<PathBuf> {
+    Ok(Path::new("/dev").join(fs::canonicalize(sysfs(number))?.file_name().unwrap_or_default()))
+}
+
 fn sysfs(number: &str) -> PathBuf {
     Path::new("/sys/dev/block").join(number)
 }
@@ -136,6 +174,7 @@ fn parse_activity(statistics: &str, multipath_status: &str) -> Activity {
         completed: field(READS) + field(WRITES),
         is_busy: field(IN_FLIGHT) > 0,
         has_failed: multipath_status.split(' ').any(|word| word == "F"),
+        bytes: 0,
     }
 }
 
@@ -149,11 +188,11 @@ mod tests {
         let busy = "  12 0 96 4  30 0 240 9  2 13 13 0 0 0 0 0 0\n";
         assert_eq!(
             parse_activity(idle, "2 0 0 0 1 1 A 0 1 0 254:0 A 0 "),
-            Activity { completed: 42, is_busy: false, has_failed: false }
+            Activity { completed: 42, is_busy: false, has_failed: false, bytes: 0 }
         );
         assert_eq!(
             parse_activity(busy, "2 1 0 0 1 1 E 0 1 0 254:0 F 1 "),
-            Activity { completed: 42, is_busy: true, has_failed: true }
+            Activity { completed: 42, is_busy: true, has_failed: true, bytes: 0 }
         );
     }
 }

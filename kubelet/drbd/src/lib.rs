@@ -27,4 +27,4 @@ pub use error::Error;
 pub use files::{Files, History};
 pub use layers::{Activity, Layers};
 pub use resource::Resource;
-pub use status::{Status, device_path};
+pub use status::{Status, device_path, device_size};

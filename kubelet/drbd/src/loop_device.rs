@@ -10,6 +10,7 @@ use std::{
 use rustix::fs::{major, minor};
 
 const LOOP_CONFIGURE: libc::Ioctl = 0x4c0a;
+const LOOP_SET_CAPACITY: libc::Ioctl = 0x4c07;
 const LOOP_CTL_GET_FREE: libc::Ioctl = 0x4c82;
 const AUTOCLEAR: u32 = 4;
 const DIRECT_IO: u32 = 16;
@@ -57,6 +58,16 @@ impl LoopDevice {
             }
         }
         Err(io::ErrorKind::ResourceBusy.into())
+    }
+
+    /// Makes a device as large as its file is now.
+    pub(crate) fn follow_file(path: &Path) -> io::Result<()> {
+        let device = File::open(path)?;
+        // SAFETY: the call has no argument.
+        if unsafe { libc::ioctl(device.as_raw_fd(), LOOP_SET_CAPACITY) } < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        Ok(())
     }
 
     /// Returns the device as `MAJOR:MINOR`.

@@ -21,6 +21,7 @@ const TARGET_SIZE: usize = 40;
 const TARGET_TYPE: usize = 24;
 
 const SKIP_LOCKFS: u32 = 1 << 10;
+const NO_FLUSH: u32 = 1 << 11;
 /// Tells udev's rules to leave the device alone. They would read it, which may hang, and offer its
 /// file system for mounting.
 const NO_UDEV_RULES: u32 = 0x4f << 16;
@@ -51,12 +52,22 @@ pub(crate) fn create(name: &str, table: &Table<'_>) -> io::Result<String> {
 
 /// Replaces a device's table. This waits for the accesses that are under way.
 pub(crate) fn load(name: &str, table: &Table<'_>) -> io::Result<()> {
+    prepare(name, table)?;
+    call(Command::Resume, name, &[]).map(drop)
+}
+
+/// Replaces a device's table, and passes held accesses to the new one instead of failing them.
+pub(crate) fn load_holding(name: &str, table: &Table<'_>) -> io::Result<()> {
+    prepare(name, table)?;
+    call_with_flags(Command::Resume, NO_FLUSH, name, &[]).map(drop)
+}
+
+fn prepare(name: &str, table: &Table<'_>) -> io::Result<()> {
     let mut target = vec![0; TARGET_SIZE];
     put(&mut target, 8, &table.sectors.to_ne_bytes());
     put(&mut target, TARGET_TYPE, table.target.as_bytes());
     target.extend(table.parameters.as_bytes());
-    call(Command::Load, name, &target)?;
-    call(Command::Resume, name, &[]).map(drop)
+    call(Command::Load, name, &target).map(drop)
 }
 
 /// Returns a device as `MAJOR:MINOR`, or `None` if it does not exist.
@@ -101,8 +112,12 @@ fn put(buffer: &mut [u8], offset: usize, bytes: &[u8]) {
     buffer[offset..offset + bytes.len()].copy_from_slice(bytes);
 }
 
-#[expect(unsafe_code, reason = "rustix has no functions for these ioctls")]
 fn call(command: Command, name: &str, data: &[u8]) -> io::Result<Vec<u8>> {
+    call_with_flags(command, 0, name, data)
+}
+
+#[expect(unsafe_code, reason = "rustix has no functions for these ioctls")]
+fn call_with_flags(command: Command, flags: u32, name: &str, data: &[u8]) -> io::Result<Vec<u8>> {
     if name.len() > NAME_LENGTH_MAX || HEADER_SIZE + data.len() >= BUFFER_SIZE {
         return Err(io::ErrorKind::InvalidFilename.into());
     }
@@ -112,7 +127,7 @@ fn call(command: Command, name: &str, data: &[u8]) -> io::Result<Vec<u8>> {
         (DATA_SIZE, BUFFER_SIZE as u32),
         (DATA_START, HEADER_SIZE as u32),
         (TARGET_COUNT, u32::from(matches!(command, Command::Load))),
-        (FLAGS, SKIP_LOCKFS),
+        (FLAGS, SKIP_LOCKFS | flags),
         (COOKIE, NO_UDEV_RULES),
     ];
     for (offset, word) in words {

@@ -2,7 +2,9 @@
 
 use std::{fs, ops::Range, path::Path, sync::Mutex, thread, time::Duration};
 
-use crate::{Error, Files, Layers, Link, Status, commands, error::cannot, handler, module};
+use crate::{
+    Error, Files, Layers, Link, Status, commands, error::cannot, files::CheckRoom, handler, module,
+};
 
 /// Administrators count their own devices from 0, and LINSTOR from 1000.
 const MINORS: Range<u32> = 7700..9000;
@@ -63,6 +65,22 @@ impl Resource {
         let promoted = commands::set_role(minor, true);
         self.end_promotion();
         promoted
+    }
+
+    /// Grows the files and their layers. The size of the data's layers shows that all is done.
+    pub fn enlarge(&self, files: &Files, size: u64, check_room: CheckRoom) -> Result<(), Error> {
+        files.enlarge(size, check_room)?;
+        let [data, metadata] = &self.layers;
+        metadata.enlarge(&files.metadata())?;
+        data.enlarge(&files.data())
+    }
+
+    pub fn resize(&self, minor: u32) -> Result<(), Error> {
+        commands::resize(minor)
+    }
+
+    pub fn compare(&self, minor: u32) -> Result<(), Error> {
+        commands::compare(minor)
     }
 
     /// Lets the handler wait without a limit again.

@@ -1,6 +1,9 @@
 //! The state of a device, from `/proc/drbd`. Unlike DRBD's commands, that file waits for no lock.
 
-use std::{fs, path::PathBuf};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use crate::{Error, error::cannot};
 
@@ -28,10 +31,19 @@ pub struct Status {
     pub peer_disk: String,
     /// Whether the device completes no access.
     pub is_suspended: bool,
+    /// The bytes in which the copies are known to differ.
+    pub differing_bytes: u64,
 }
 
 pub fn device_path(minor: u32) -> PathBuf {
     PathBuf::from(format!("/dev/drbd{minor}"))
+}
+
+/// Returns the bytes of a block device without opening it, or 0 if it does not exist.
+pub fn device_size(device: &Path) -> u64 {
+    let file = Path::new("/sys/block").join(device.file_name().unwrap_or_default()).join("size");
+    let sectors = fs::read_to_string(file).ok().and_then(|text| text.trim().parse::<u64>().ok());
+    sectors.unwrap_or_default() * 512
 }
 
 impl Status {
@@ -44,20 +56,26 @@ impl Status {
             disk: "Diskless".to_owned(),
             peer_disk: "DUnknown".to_owned(),
             is_suspended: false,
+            differing_bytes: 0,
         }
     }
 
     pub fn read(minor: u32) -> Result<Status, Error> {
-        let text = fs::read_to_string("/proc/drbd").map_err(cannot("read /proc/drbd"))?;
-        Status::parse(&text, minor)
+        Status::parse(&read_all()?, minor)
+    }
+
+    /// Returns whether any device of the host is being compared with its peer.
+    pub fn is_any_comparing() -> Result<bool, Error> {
+        Ok(read_all()?.contains(" cs:Verify"))
     }
 
     /// Finds a device in the text of `/proc/drbd`.
     pub fn parse(text: &str, minor: u32) -> Result<Status, Error> {
         let prefix = format!("{minor}: cs:");
-        match text.lines().find_map(|line| line.trim_start().strip_prefix(&prefix)) {
+        let mut lines = text.lines();
+        match lines.find_map(|line| line.trim_start().strip_prefix(&prefix)) {
             None | Some("Unconfigured") => Ok(Status::unconfigured()),
-            Some(line) => parse_line(line).ok_or_else(|| {
+            Some(line) => parse_lines(line, lines.next().unwrap_or_default()).ok_or_else(|| {
                 Error::Unsupported(format!("/proc/drbd has the unknown state {line:?}"))
             }),
         }
@@ -65,6 +83,16 @@ impl Status {
 
     pub fn has_peer(&self) -> bool {
         !WITHOUT_PEER.contains(&self.connection.as_str())
+    }
+
+    /// Returns whether the device has a peer, and neither agrees on a resynchronisation nor does one.
+    pub fn is_established(&self) -> bool {
+        matches!(self.connection.as_str(), "Connected" | "VerifyS" | "VerifyT")
+    }
+
+    /// Returns whether the device is the source of a resynchronisation.
+    pub fn is_sending(&self) -> bool {
+        self.connection == "SyncSource"
     }
 
     /// Returns whether the device neither has a peer nor can get one.
@@ -77,13 +105,19 @@ impl Status {
     }
 }
 
-fn parse_line(line: &str) -> Option<Status> {
+fn read_all() -> Result<String, Error> {
+    fs::read_to_string("/proc/drbd").map_err(cannot("read /proc/drbd"))
+}
+
+fn parse_lines(line: &str, counters: &str) -> Option<Status> {
     let mut words = line.split_whitespace();
     let connection = words.next()?;
     let (role, peer_role) = words.next()?.strip_prefix("ro:")?.split_once('/')?;
     let (disk, peer_disk) = words.next()?.strip_prefix("ds:")?.split_once('/')?;
     // The protocol comes before the flags, but only with a connection.
     let flags = words.last()?;
+    let differing = counters.split_whitespace().find_map(|word| word.strip_prefix("oos:"));
+    let kibibytes: u64 = differing.and_then(|text| text.parse().ok()).unwrap_or_default();
     Some(Status {
         connection: connection.to_owned(),
         is_primary: role == "Primary",
@@ -91,6 +125,7 @@ fn parse_line(line: &str) -> Option<Status> {
         disk: disk.to_owned(),
         peer_disk: peer_disk.to_owned(),
         is_suspended: flags.starts_with('s'),
+        differing_bytes: kibibytes << 10,
     })
 }
 
@@ -111,6 +146,7 @@ mod tests {
     fn each_device_has_its_own_state_and_an_unknown_one_is_an_error() {
         let target = Status::parse(TEXT, 7).unwrap();
         assert!(target.has_peer() && target.is_peer_primary && !target.is_suspended);
+        assert_eq!(target.differing_bytes, 4096);
         assert_eq!([target.disk, target.peer_disk], ["Inconsistent", "UpToDate"]);
         let held = Status::parse(TEXT, 77).unwrap();
         assert!(held.is_primary && held.is_suspended && held.avoids_peer() && held.has_disk());

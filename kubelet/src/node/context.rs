@@ -148,6 +148,7 @@ impl Context {
                 node_addresses: options.node_addresses.clone(),
                 allocatable: allocatable(&options, &machine),
                 stats_period: options.volume_stats_agg_period,
+                reserve_copy_ports: options.pod_network.copy_port_reservation(),
             },
             node.clone(),
             cache.nodes.clone(),

@@ -156,11 +156,8 @@ impl NodeStatusUpdater {
         let status = status::with_devices(status, &old, &amounts, keeps_others);
         let ready = is_ready(&status);
         let volumes = &context.volumes;
-        let annotations = status::annotations(
-            &context.options,
-            volumes.local_directory(),
-            volumes.replication_key(),
-        );
+        let mut annotations = status::annotations(&context.options, volumes.local_directory());
+        annotations.extend(volumes.replication_annotations());
         let Some(node) = known else {
             self.last_written = Some(self.register(annotations, status).await?);
             return Ok(ready);

@@ -50,10 +50,19 @@ pub enum Error {
     NoCopy { name: String },
     #[error("the annotation kontiki.dev/replication of volume {name:?} cannot be read")]
     UnreadableRecord { name: String },
+    #[error(
+        "the restored record names other nodes than this copy has last worked with; choose the \
+         newest copy with `kontiki volume promote`"
+    )]
+    FormerPair,
+    #[error("the volume grows once both copies are current and have room; see `kontiki why`")]
+    CopiesNotGrown,
     #[error("node {node:?} has the other copy, but {problem}")]
     NoLink { node: String, problem: &'static str },
     #[error("the ports for replicated volumes are all in use; delete volumes, or use other nodes")]
     NoPort,
+    #[error("cannot protect the traffic of copies: {0}")]
+    PortsNotReserved(String),
     #[error("no API server has answered in time")]
     NoAnswer,
     #[error("cannot update the status of claim {namespace}/{name}")]

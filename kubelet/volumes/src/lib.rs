@@ -21,6 +21,7 @@ mod error;
 pub mod file_access;
 mod files;
 pub mod filesystem;
+mod gate;
 mod host_path;
 pub mod image;
 mod local;
@@ -54,6 +55,7 @@ pub use csi::{
     },
 };
 pub use error::Error;
+use futures::future::BoxFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Volume};
 use kontiki_client::{Informer, ListOptions, Store};
@@ -87,7 +89,11 @@ pub struct Options {
     pub node_addresses: Vec<IpAddr>,
     pub allocatable: Allocatable,
     pub stats_period: Duration,
+    /// Keeps Services and host ports from the ports of replicated volumes.
+    pub reserve_copy_ports: ReservePorts,
 }
+
+pub type ReservePorts = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// Owns the volumes and the CSI drivers of a node.
 pub struct VolumeManager {

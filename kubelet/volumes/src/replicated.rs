@@ -5,7 +5,7 @@
 //!              └──> gate <── plugin   pods wait at the gate until the copy may be written
 //! ```
 
-mod gate;
+mod chores;
 mod keeper;
 mod link;
 mod observer;
@@ -17,27 +17,32 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
     sync::{Arc, Weak},
+    time::Duration,
 };
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kontiki_api::{
     Object,
-    replicated_volumes::{NODE_NAME_MAX, copy_key},
+    replicated_volumes::{KEY_ANNOTATION, NODE_NAME_MAX, ROOM_ANNOTATION, copy_key},
 };
 use kontiki_client::{Informer, ListOptions};
 use kontiki_kubelet_core::paths::Paths;
 use kontiki_kubelet_drbd::{host, module};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::sleep};
 
+use self::link::NodeKey;
 pub(crate) use self::plugin::Replicated;
 pub use self::processes::kill_pods;
-use self::{gate::Gate, link::NodeKey};
 use crate::{
-    VolumeManager, in_background,
-    local::{self, image::WITHOUT_CHECKSUMS, plan},
+    VolumeManager,
+    gate::{Gate, Tenure},
+    in_background,
+    local::{self, image::WITHOUT_CHECKSUMS, plan, space},
 };
+
+const ROOM_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What the keepers and pods of a node share.
 pub(crate) struct Copies {
@@ -46,6 +51,8 @@ pub(crate) struct Copies {
     gates: Mutex<BTreeMap<String, Weak<Gate>>>,
     /// The ports of this node's copies, by volume.
     ports: Mutex<BTreeMap<String, u16>>,
+    /// The bytes that new copies may take, once they have been measured.
+    room: Mutex<Option<u64>>,
 }
 
 impl Copies {
@@ -65,7 +72,12 @@ impl Copies {
             let warn = |error: &_| tracing::warn!("cannot use {}: {error}", file.display());
             loaded.inspect_err(warn).ok()
         });
-        Copies { key, gates: Mutex::default(), ports: Mutex::default() }
+        Copies { key, gates: Mutex::default(), ports: Mutex::default(), room: Mutex::default() }
+    }
+
+    /// Returns `None` unless this node is the writer of a replicated volume of this name.
+    pub(crate) fn tenure(&self, volume: &str) -> Option<Tenure> {
+        self.gate(volume).tenure()
     }
 
     fn gate(&self, volume: &str) -> Arc<Gate> {
@@ -78,9 +90,22 @@ impl Copies {
 }
 
 impl VolumeManager {
-    /// Returns the node's public key, or `None` if it can hold no copy of a replicated volume.
-    pub fn replication_key(&self) -> Option<String> {
-        self.copies.key.as_ref().map(NodeKey::public)
+    /// Returns the annotations by which the Node offers to hold copies. `None` removes one.
+    pub fn replication_annotations(&self) -> [(String, Option<String>); 2] {
+        let key = self.copies.key.as_ref().map(NodeKey::public);
+        let room = self.copies.room.lock().map(|bytes| bytes.to_string());
+        [(KEY_ANNOTATION.to_owned(), key), (ROOM_ANNOTATION.to_owned(), room)]
+    }
+
+    /// Measures the room for new copies. The Node's status must not wait for a disk that hangs.
+    pub async fn measure_room_for_copies(self: Arc<Self>) {
+        while self.copies.key.is_some() {
+            let directory = self.options.paths.copies();
+            let measure = move || Ok(directory.ancestors().find_map(|one| space::usable(one).ok()));
+            let bytes = in_background(measure).await.ok().flatten().unwrap_or_default();
+            *self.copies.room.lock() = Some(rounded_down(bytes));
+            sleep(ROOM_INTERVAL).await;
+        }
     }
 
     /// Runs a keeper for each of the node's copies. Returns at once if it can have none.
@@ -123,6 +148,12 @@ impl VolumeManager {
             }
         }
     }
+}
+
+/// Keeps the five highest bits, so that the Node does not change with each write to the disk.
+fn rounded_down(bytes: u64) -> u64 {
+    let dropped = bytes.checked_ilog2().unwrap_or_default().saturating_sub(4);
+    bytes >> dropped << dropped
 }
 
 /// Returns whether the controller can have made a volume of this name, which goes into the names of

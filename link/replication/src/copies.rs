@@ -2,7 +2,7 @@
 
 use kontiki_api::Object;
 
-use crate::{Record, Standby, StoredRecord};
+use crate::{CatchUp, Record, Standby, StoredRecord};
 
 /// The nodes of a volume's copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,6 +10,7 @@ pub struct Copies<'a> {
     pub writer: &'a str,
     pub standby: &'a str,
     pub record: Record,
+    pub catch_up: Option<CatchUp>,
 }
 
 /// Why a volume would not outlast the loss of a node.
@@ -24,10 +25,10 @@ pub enum Risk {
 impl Copies<'_> {
     /// Returns `None` for a volume that is not replicated, or whose record or labels are damaged.
     pub fn of(volume: &impl Object) -> Option<Copies<'_>> {
-        let record = StoredRecord::read(volume)?.record;
+        let StoredRecord { record, catch_up, .. } = StoredRecord::read(volume)?;
         let writer = record.writer.node(volume)?;
         let standby = record.writer.other().node(volume)?;
-        Some(Copies { writer, standby, record })
+        Some(Copies { writer, standby, record, catch_up })
     }
 
     pub fn risk(&self) -> Option<Risk> {
@@ -54,7 +55,18 @@ impl Copies<'_> {
             Risk::Behind if self.record.request.is_some() => {
                 format!("the copy on {standby} is not current, and is to take over by force")
             }
-            Risk::Behind => format!("the copy on {standby} is not current"),
+            Risk::Behind => {
+                let progress = match self.catch_up {
+                    Some(CatchUp::Lacks(bytes)) => {
+                        format!(", and has {} MiB to go", bytes.div_ceil(1 << 20))
+                    }
+                    Some(CatchUp::Overdue) => {
+                        ", and waits for another node to take its place".to_owned()
+                    }
+                    None => String::new(),
+                };
+                format!("the copy on {standby} is not current{progress}")
+            }
             Risk::Unknown => {
                 format!("the copies on {writer} and {standby} have not met since a restore")
             }
@@ -80,7 +92,8 @@ mod tests {
             (Standby::ConfirmedBy(Side::First), false, [false, true, false]),
             (Standby::NotReady, true, [true, true, false]),
         ] {
-            let record = Record { writer: Side::Second, standby, request: None, is_restored };
+            let record =
+                Record { writer: Side::Second, standby, request: None, is_restored, pair: 0 };
             let stored = StoredRecord { record, ..StoredRecord::new(0) };
             let mut volume = PersistentVolume::default();
             volume.metadata.annotations = Some([(RECORD.to_owned(), stored.encode_next())].into());

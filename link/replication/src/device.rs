@@ -61,6 +61,8 @@ pub struct Device {
     pub has_waited: bool,
     pub hold: Option<Hold>,
     pub access: Access,
+    /// The [pair](crate::Record::pair) that the copy has last joined.
+    pub pair: u64,
 }
 
 impl Device {

@@ -17,4 +17,4 @@ pub use copies::{Copies, Risk};
 pub use device::{Access, Connection, Device, Disk, Hold, Peer};
 pub use node::{Action, Answer, Step, answer_handler, next_step};
 pub use record::{Record, Request, Side, Standby};
-pub use stored::StoredRecord;
+pub use stored::{CatchUp, Settings, StoredRecord};

@@ -25,6 +25,8 @@ pub enum Action {
     /// Lets the stalled accesses fail, and removes the device. Killed processes that wait for the
     /// disk can then end. Only a loser does this, whom no peer accepts as long as it is a primary.
     Remove,
+    /// Notes on the disk that the copy belongs to this pair.
+    Join { pair: u64 },
     /// Lets pods use the device.
     Open,
     /// Lets no further pod use the device, and sends SIGKILL to every process that does.
@@ -98,7 +100,18 @@ pub fn next_step(record: &Record, side: Side, device: &Device) -> Option<Step> {
     } else {
         follow_takeover(record, side, device)
     };
+    if device.pair != record.pair {
+        return step.or_else(|| join(record, device));
+    }
     step.or_else(|| confirm(record, side, device)).or_else(|| connect(record, side, device))
+}
+
+/// A copy leaves its former peer before it meets a new one. After a restore it joins no other pair,
+/// because two former copies could agree on old data while a third node has newer.
+fn join(record: &Record, device: &Device) -> Option<Step> {
+    let pair = record.pair;
+    let action = if device.stands_alone() { Action::Join { pair } } else { Action::Disconnect };
+    (!record.is_restored).then_some(Step::act(action))
 }
 
 fn close_before(action: Action, device: &Device) -> Step {
@@ -148,7 +161,8 @@ fn follow_takeover(record: &Record, side: Side, device: &Device) -> Option<Step>
 /// Makes the standby ready, and finds the writer after a restore. Both copies must see the
 /// connection, because a kernel believes in it for seconds after its peer has left.
 fn confirm(record: &Record, side: Side, device: &Device) -> Option<Step> {
-    let peer = device.peer_in_sync().filter(|_| record.standby != Standby::Ready)?;
+    let is_due = record.standby != Standby::Ready && device.pair == record.pair;
+    let peer = device.peer_in_sync().filter(|_| is_due)?;
     let is_writer = if record.is_restored {
         device.is_primary || (record.writer == side && !peer.is_primary)
     } else {
@@ -156,7 +170,7 @@ fn confirm(record: &Record, side: Side, device: &Device) -> Option<Step> {
     };
     if is_writer {
         let ready =
-            Record { writer: side, standby: Standby::Ready, request: None, is_restored: false };
+            Record { writer: side, is_restored: false, ..record.with_standby(Standby::Ready) };
         return (record.standby == Standby::ConfirmedBy(side.other()))
             .then_some(Step::write(ready));
     }

@@ -51,6 +51,9 @@ pub struct Record {
     pub request: Option<Request>,
     /// Whether the record is from a backup, so that it may name the wrong writer.
     pub is_restored: bool,
+    /// Names the two nodes as a pair. It is 0 at first, and gets a new value with each new standby.
+    #[serde(default)]
+    pub pair: u64,
 }
 
 impl Record {
@@ -59,6 +62,12 @@ impl Record {
     pub fn with_request(self, request: Request) -> Option<Record> {
         let is_useful = self.standby == Standby::Ready && self.request != Some(request);
         is_useful.then_some(Record { request: Some(request), ..self })
+    }
+
+    /// Returns the record for a standby on another node, unless the present one may be needed.
+    pub fn with_new_standby(self, pair: u64) -> Option<Record> {
+        let is_dispensable = !self.is_restored && self.request.is_none();
+        is_dispensable.then_some(Record { pair, ..self.with_standby(Standby::NotReady) })
     }
 
     /// Returns what a record from a backup is worth.

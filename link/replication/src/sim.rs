@@ -7,6 +7,7 @@ mod drbd;
 mod faults;
 mod history;
 mod kernel;
+mod machines;
 mod nodes;
 mod processes;
 mod world;
@@ -28,6 +29,7 @@ enum Bug {
     ConfirmsOnOneSide,
     ConnectsAfterBoot,
     ConnectsAfterRead,
+    JoinsAfterRestore,
     ObservesBeforeRead,
     OpensAfterRead,
     PassesDiskErrors,
@@ -72,6 +74,7 @@ fn bugs() -> Vec<(Bug, Vec<Fault>)> {
         (Bug::ConfirmsOnOneSide, vec![Link, PowerCut(Second), AgentPaused(First)]),
         (Bug::ConnectsAfterBoot, vec![PowerCut(Second)]),
         (Bug::ConnectsAfterRead, vec![Link, PowerCut(Second), AgentPaused(First)]),
+        (Bug::JoinsAfterRestore, vec![Link, takeover, Fault::NewStandby, Restore]),
         (Bug::ObservesBeforeRead, vec![Link, Reset(First), AgentPaused(First)]),
         (Bug::OpensAfterRead, vec![Link, HandlerKilled(First)]),
         (Bug::PassesDiskErrors, vec![FullDisk(Second)]),
@@ -192,6 +195,19 @@ fn either_copy_goes_on_alone_after_both_have_lost_power() {
         assert_eq!(world.store.record.writer, survivor);
         assert!(world.history.current_pause(world.now) < SECOND, "{survivor:?}");
     }
+}
+
+#[test]
+fn new_standby_becomes_ready_without_a_restart_of_the_pod_and_can_take_over() {
+    assert_recovery(Fault::NewStandby, 2 * SECOND, Side::First);
+    let mut world = World::new(0, None);
+    for fault in [Fault::NewStandby, Fault::PowerCut(Side::First)] {
+        world.run_calmly(20 * SECOND).unwrap();
+        world.inject(fault, Ticks::MAX);
+    }
+    world.run_calmly(30 * SECOND).unwrap();
+    assert_eq!(world.store.record.writer, Side::Second);
+    assert!(world.history.current_pause(world.now) < SECOND);
 }
 
 #[test]

@@ -24,13 +24,45 @@ pub struct StoredRecord {
     pub ports: [Option<u16>; 2],
     /// Whether the volume has had a file system, so that it must never get a new one.
     pub is_formatted: bool,
+    /// What the writer last reported of a standby that is not ready.
+    #[serde(default)]
+    pub catch_up: Option<CatchUp>,
+    /// When the last comparison of the copies ended, in seconds since 1970.
+    #[serde(default)]
+    pub compared_at: Option<i64>,
+    #[serde(default)]
+    pub settings: Settings,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum CatchUp {
+    /// The standby is being resynchronised, and lacks this many bytes.
+    Lacks(u64),
+    /// The standby has made no progress for the set time, although the writer's copy works.
+    Overdue,
+}
+
+/// The parameters of the volume's class.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Settings {
+    pub replace_after_seconds: u32,
+    pub compare_every_seconds: u32,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings { replace_after_seconds: 10 * 60, compare_every_seconds: 7 * 24 * 3600 }
+    }
 }
 
 impl StoredRecord {
     /// Returns the record of a new volume, whose first copy is on the node of its pod.
     pub fn new(generation: u64) -> StoredRecord {
         let standby = Standby::NotReady;
-        let record = Record { writer: Side::First, standby, request: None, is_restored: false };
+        let record =
+            Record { writer: Side::First, standby, request: None, is_restored: false, pair: 0 };
         StoredRecord {
             record,
             generation,
@@ -38,6 +70,9 @@ impl StoredRecord {
             serial: 0,
             ports: [None; 2],
             is_formatted: false,
+            catch_up: None,
+            compared_at: None,
+            settings: Settings::default(),
         }
     }
 
@@ -51,7 +86,16 @@ impl StoredRecord {
         let is_current =
             self.generation == generation && self.uid.as_deref().is_none_or(|own| own == uid);
         let record = if is_current { self.record } else { self.record.restored() };
-        StoredRecord { record, generation, uid: Some(uid.to_owned()), ..self }
+        StoredRecord { generation, uid: Some(uid.to_owned()), ..self.with_record(record) }
+    }
+
+    /// Replaces the arbiter's part. A report is dropped if it is no longer about the standby.
+    pub fn with_record(self, record: Record) -> StoredRecord {
+        let is_same_standby =
+            record.pair == self.record.pair && record.is_writer(self.record.writer);
+        let catch_up =
+            self.catch_up.filter(|_| is_same_standby && record.standby != Standby::Ready);
+        StoredRecord { record, catch_up, ..self }
     }
 
     /// Returns the annotation for the next write.
@@ -88,7 +132,7 @@ mod tests {
     use super::*;
     use crate::Request;
 
-    const TEXT: &str = r#"{"writer":"second","standby":{"confirmedBy":"first"},"request":"takeover","isRestored":false,"generation":1,"uid":"a","serial":8,"ports":[7700,null],"isFormatted":true}"#;
+    const TEXT: &str = r#"{"writer":"second","standby":{"confirmedBy":"first"},"request":"takeover","isRestored":false,"pair":5,"generation":1,"uid":"a","serial":8,"ports":[7700,null],"isFormatted":true,"catchUp":{"lacks":4096},"comparedAt":9,"settings":{"replaceAfterSeconds":60,"compareEverySeconds":600}}"#;
 
     #[test]
     fn stored_form_is_fixed_and_each_write_differs() {
@@ -96,6 +140,21 @@ mod tests {
         assert_eq!(stored.record.standby, Standby::ConfirmedBy(Side::First));
         assert_eq!(stored.record.request, Some(Request::Takeover));
         assert_eq!(stored.encode_next(), TEXT.replace(r#""serial":8"#, r#""serial":9"#));
+    }
+
+    #[test]
+    fn report_ends_with_its_standby() {
+        let stored: StoredRecord = serde_json::from_str(TEXT).unwrap();
+        let old = stored.record;
+        for (record, expected) in [
+            (old.with_standby(Standby::NotReady), Some(CatchUp::Lacks(4096))),
+            (old.with_standby(Standby::Ready), None),
+            (Record { writer: Side::First, ..old }, None),
+            (Record { pair: 6, ..old }, None),
+            (old.restored(), None),
+        ] {
+            assert_eq!(stored.clone().with_record(record).catch_up, expected, "{record:?}");
+        }
     }
 
     #[test]

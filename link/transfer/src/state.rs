@@ -6,6 +6,7 @@ use jiff::Timestamp;
 pub use kontiki_api::local_volumes::{
     AFTER_BACKUP, BEFORE_BACKUP, HOOK_CONTAINER, HOOKS, MOVE, SOURCE,
 };
+use kontiki_api::replicated_volumes::REPLICATE;
 use serde::{Deserialize, Serialize};
 
 use crate::message::Progress;
@@ -35,7 +36,9 @@ pub fn is_held(annotations: Option<&BTreeMap<String, String>>) -> bool {
         !serde_json::from_str::<Move>(text)
             .is_ok_and(|volume_move| volume_move.phase != Phase::Switching)
     };
-    annotations.is_some_and(|all| all.contains_key(SOURCE) || all.get(MOVE).is_some_and(holds))
+    annotations.is_some_and(|all| {
+        all.contains_key(SOURCE) || all.contains_key(REPLICATE) || all.get(MOVE).is_some_and(holds)
+    })
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,6 +10,7 @@ use super::{
     vxlan::{NETWORK_ID, PORT},
 };
 use crate::{
+    copy_ports,
     nftables::add_chain,
     plan::Family,
     routes::{Device, TUNNEL_MARK},
@@ -66,6 +67,7 @@ impl Rules<'_> {
         }
         if self.is_encrypted {
             text += &chain("unencrypted", "filter", "postrouting", "filter", &drop_unencrypted());
+            text += &chain("copies", "route", "output", "-90", &mark_copies());
         }
         text
     }
@@ -141,6 +143,23 @@ fn mark() -> Vec<String> {
     rules.concat()
 }
 
+/// Matches what this node sends to a set of nodes on the connections of replicated volumes.
+fn of_copies(set: &str) -> Vec<String> {
+    let rules = [("original", "dport"), ("reply", "sport")].map(|(direction, end)| {
+        let connection = format!("{} ct direction {direction}", copy_ports::matching(end));
+        [("ip", 4), ("ip6", 6)].map(|(ip, digit)| {
+            format!("{ip} daddr @{set}{digit} {connection} fib saddr type local")
+        })
+    });
+    rules.concat()
+}
+
+/// Sends the traffic of replicated volumes through the tunnel, because DRBD encrypts nothing.
+fn mark_copies() -> Vec<String> {
+    let mark = |own| format!("{own} meta mark set meta mark | {TUNNEL_MARK:#x}");
+    of_copies("remote").into_iter().map(mark).collect()
+}
+
 /// Returns rules that drop packets which would take the default route after another program has
 /// deleted our routing rule or routes.
 fn drop_unencrypted() -> Vec<String> {
@@ -157,7 +176,10 @@ fn drop_unencrypted() -> Vec<String> {
             format!("{ip} daddr @pods{digit} rt {ip} nexthop != @pods{digit} drop"),
         ]
     });
-    rules.concat()
+    // These also cover a node that has no key yet, and so is behind no tunnel.
+    let drop_copy = |own| format!(r#"{own} oifname != {{ "lo", {tunnel:?} }} drop"#);
+    let copies = of_copies("nodes").into_iter().map(drop_copy);
+    rules.concat().into_iter().chain(copies).collect()
 }
 
 /// Drops VXLAN packets from hosts that are not nodes, because VXLAN has no authentication.

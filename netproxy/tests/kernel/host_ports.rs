@@ -8,7 +8,7 @@ use std::{
 };
 
 use k8s_openapi::api::core::v1::ContainerPort;
-use kontiki_netproxy::host_ports::HostPorts;
+use kontiki_netproxy::{copy_ports::CopyPorts, host_ports::HostPorts};
 use socket2::{Domain, Socket, Type};
 use tokio::runtime::Runtime;
 
@@ -147,5 +147,24 @@ fn udp_client_follows_the_port() {
         }
         restarted.set(&[]);
         assert!(flow.ask().is_err());
+    });
+}
+
+#[test]
+fn pod_gets_no_port_of_copies_on_a_node_that_has_one() {
+    inside(|| {
+        let world = World::new();
+        let Node(ports, runtime) = Node::start();
+        let port =
+            ContainerPort { container_port: 8080, host_port: Some(23700), ..Default::default() };
+        let both = ["10.42.0.2", "fd42::2"].map(|pod| (pod.parse().unwrap(), port.clone()));
+        runtime.block_on(ports.set(&both)).unwrap();
+        let targets = ["10.99.0.11:23700", "[fd99::11]:23700"];
+        assert!(targets.iter().all(|to| world.ask("outside", to).is_ok()));
+        runtime.block_on(CopyPorts::default().reserve()).unwrap();
+        for to in targets {
+            assert_eq!(world.ask("outside", to).unwrap_err().kind(), ErrorKind::ConnectionRefused);
+            assert_eq!(world.ask("node", to).unwrap().pod, "pod1", "programs are not affected");
+        }
     });
 }

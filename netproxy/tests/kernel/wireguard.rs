@@ -6,8 +6,10 @@ use kontiki_netproxy::pod_network::Mode;
 use crate::{
     node::{api_with, until},
     pod_network::{self, PORT, SETUP, ask, ip, node},
-    world::{inside, serve, shell, within},
+    world::{Connection, inside, serve, shell, within},
 };
+
+const COPY_PORT: u16 = 23700;
 
 /// The private and public keys of RFC 7748, section 6.1.
 const KEYS: [[&str; 2]; 2] = [
@@ -26,6 +28,7 @@ const LISTEN: &str = "
 nsenter --net=/run/netns/router nft 'add counter inet router clear
 table inet router { chain listen { type filter hook prerouting priority raw;
   ip saddr 10.42.0.0/16 counter name clear; ip daddr 10.42.0.0/16 counter name clear;
+  tcp dport 23700 counter name clear; tcp sport 23700 counter name clear;
   ip6 saddr fd42::/56 counter name clear; ip6 daddr fd42::/56 counter name clear; }
 }'
 ";
@@ -55,10 +58,11 @@ fn start(name: &'static str, private: &str, api: &FakeApi) {
 }
 
 #[test]
-fn packets_of_pods_never_leave_unencrypted() {
+fn packets_of_pods_and_copies_never_leave_unencrypted() {
     inside(|| {
         shell(&format!("mount -t tmpfs none /run\n{SETUP}{LISTEN}"));
         serve("n2", PORT);
+        serve("n2", COPY_PORT);
         serve("pod2", PORT);
         let mut nodes = [node(1), node(2)];
         for (node, [_, public]) in nodes.iter_mut().zip(KEYS) {
@@ -73,6 +77,13 @@ fn packets_of_pods_never_leave_unencrypted() {
         let targets = ["10.42.2.5", "10.2.0.11", "[fd42:0:0:2::5]", "[fd02::11]"];
         let all_answer = || targets.iter().all(|to| ask("pod1", to).is_ok());
         until("the tunnel works", all_answer);
+        let copy_answers = |node: &str| {
+            Connection::open("n1", &format!("{node}:{COPY_PORT}")).and_then(|mut open| open.ask())
+        };
+        let nodes = [targets[1], targets[3]];
+        for node in nodes {
+            copy_answers(node).unwrap();
+        }
 
         let state = || shell("ip route show table all proto 107; ip -4 rule; ip -6 rule");
         let before = state();
@@ -94,6 +105,7 @@ fn packets_of_pods_never_leave_unencrypted() {
                 scope.spawn(move || assert!(ask(from, to).is_err(), "{from} {to}"));
             }
         });
+        assert!(nodes.iter().all(|node| copy_answers(node).is_err()));
         let counter = ip("netns exec router nft list counter inet router clear");
         assert!(counter.contains("packets 0 "), "{counter}");
     });

@@ -148,9 +148,11 @@ impl Volumes {
         {
             return Some(NOT_ENOUGH_SPACE);
         }
-        if *class.provisioner == *replicated_volumes::PROVISIONER && !node.attributes().holds_copies
-        {
-            return Some(HOLDS_NO_COPIES);
+        if *class.provisioner == *replicated_volumes::PROVISIONER {
+            let Some(room) = node.attributes().room_for_copies else {
+                return Some(HOLDS_NO_COPIES);
+            };
+            return (room < shape.size.unsigned_abs()).then_some(NOT_ENOUGH_SPACE);
         }
         let driver = self.drivers.get(&class.provisioner);
         let has_space = shape.size == 0

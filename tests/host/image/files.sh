@@ -6,7 +6,7 @@ rm -rf tmp/* var/lib/apt/lists/* etc/apt/apt.conf.d/99mmdebstrap etc/hostname va
 echo '127.0.0.1 localhost' > etc/hosts
 ln -sf ../run/systemd/resolve/stub-resolv.conf etc/resolv.conf
 
-for last in 11 12; do
+for last in 11 12 13; do
     cat > "etc/systemd/network/$last.network" <<END
 [Match]
 MACAddress=52:54:00:00:00:$last

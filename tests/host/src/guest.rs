@@ -43,9 +43,13 @@ pub(crate) const SERVER: Guest =
 pub(crate) const WORKER: Guest =
     Guest { name: "two", address: "10.99.0.12", mac: "52:54:00:00:00:12", unit: "kontiki-agent" };
 pub(crate) const GUESTS: [Guest; 2] = [SERVER, WORKER];
+/// A third guest, which runs only while a copy of a volume needs another node.
+pub(crate) const SPARE: Guest =
+    Guest { name: "three", address: "10.99.0.13", mac: "52:54:00:00:00:13", unit: "kontiki-agent" };
+pub(crate) const ALL: [Guest; 3] = [SERVER, WORKER, SPARE];
 
 pub(crate) fn running() -> impl Iterator<Item = Guest> {
-    GUESTS.into_iter().filter(|guest| guest.is_running())
+    ALL.into_iter().filter(|guest| guest.is_running())
 }
 
 impl Guest {

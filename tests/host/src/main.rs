@@ -26,7 +26,6 @@ use kontiki_lab::progress::Progress;
 
 use crate::{
     cluster::{Cluster, SERVER_PROCESS},
-    guest::GUESTS,
     steps::STEPS,
 };
 
@@ -111,7 +110,7 @@ fn pause() -> Result<()> {
 }
 
 fn remove() -> Result<()> {
-    GUESTS
+    guest::ALL
         .iter()
         .map(|guest| guest.name)
         .chain([SERVER_PROCESS, lan::PROCESS])

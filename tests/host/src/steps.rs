@@ -36,6 +36,9 @@ pub(crate) const STEPS: &[Step] = &[
     ("drbd", drbd::check),
     ("replication", replication::check),
     ("replication-commands", replication::commands::check),
+    ("replication-upkeep", replication::upkeep::check),
+    ("replication-rebuild", replication::rebuild::check),
+    ("replication-data", replication::data::check),
     ("replication-removal", replication::removal::check),
 ];
 

@@ -6,7 +6,7 @@ use kontiki_api::{
     field::{Error, Errors, Path},
     local_volumes::{NODE_LABEL, PROVISIONED_BY, PROVISIONER, SOURCE},
     meta::annotation,
-    names,
+    names, replicated_volumes,
 };
 use kontiki_json::{Value, json};
 
@@ -54,7 +54,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         {
             value::remove(csi, "controllerExpandSecretRef");
         }
-        let is_relocated = is_relocated(new.value, old.value);
+        let is_relocated = is_relocated(new.value, old.value) || is_converted(new.value, old.value);
         if is_relocated && let Some(local) = value::child_mut(&mut compared, "local") {
             value::copy_field(local, &before.value["local"], "path");
         }
@@ -68,7 +68,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
             errors.forbidden(&path, detail);
         }
         errors.validate_immutable(&spec.child("volumeMode"), &before.child("volumeMode"));
-        if before.has("nodeAffinity") && !is_relocated {
+        if before.has("nodeAffinity") && !is_relocated && !has_new_copy(new.value, old.value) {
             errors.validate_immutable(&spec.child("nodeAffinity"), &before.child("nodeAffinity"));
         }
     },
@@ -85,6 +85,26 @@ fn is_relocated(new: &Value, old: &Value) -> bool {
     [new, old].into_iter().all(|volume| annotation(volume, PROVISIONED_BY) == Some(PROVISIONER))
         && to.is_some()
         && (to != from || (source.is_some() && source != annotation(old, SOURCE)))
+}
+
+/// Returns whether an update turns a local volume into a replicated one, as it has asked.
+fn is_converted(new: &Value, old: &Value) -> bool {
+    annotation(old, PROVISIONED_BY) == Some(PROVISIONER)
+        && annotation(old, replicated_volumes::REPLICATE).is_some()
+        && annotation(new, PROVISIONED_BY) == Some(replicated_volumes::PROVISIONER)
+}
+
+/// Returns whether an update puts a copy of a replicated volume on another node.
+fn has_new_copy(new: &Value, old: &Value) -> bool {
+    let is_replicated =
+        |volume| annotation(volume, PROVISIONED_BY) == Some(replicated_volumes::PROVISIONER);
+    let mut labels = new["metadata"]["labels"].as_object().into_iter().flatten();
+    is_replicated(new)
+        && is_replicated(old)
+        && labels.any(|(key, side)| {
+            key.starts_with(replicated_volumes::COPY_PREFIX)
+                && old["metadata"]["labels"][key.as_str()] != *side
+        })
 }
 
 const DEPRECATED_ANNOTATIONS: [(&str, &str); 2] = [

@@ -3,7 +3,7 @@
 use kontiki_api::{
     Status,
     local_volumes::{FINALIZER, NODE_LABEL, READY_ANNOTATION},
-    replicated_volumes::{RECORD, copy_key},
+    replicated_volumes::{FORMER, RECORD, copy_key},
 };
 use kontiki_json::Value;
 
@@ -41,7 +41,12 @@ pub(super) fn check_volume(attributes: &Attributes<'_>, node: &str) -> Result<()
         return Ok(());
     };
     let own_copy = copy_key(node);
-    if old["metadata"]["labels"][own_copy.as_str()].is_string() {
+    if let Some(side) = old["metadata"]["labels"][own_copy.as_str()].as_str() {
+        let record = |volume: &Value| volume["metadata"]["annotations"][RECORD].clone();
+        if side == FORMER && record(old) != record(attributes.object) {
+            let reason = format!("the copy on node {node:?} has been replaced");
+            return Err(attributes.forbidden(&reason));
+        }
         let rest = |volume| rest_of_volume(volume, RECORD, &own_copy);
         if rest(old) == rest(attributes.object) {
             return Ok(());

@@ -5,18 +5,24 @@
 
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Node;
 use kontiki_api::{
     Object,
     replicated_volumes::{RECORD, copy_key},
     taints,
 };
 use kontiki_json::json;
-use kontiki_replication::{Request, Side, Standby, StoredRecord};
+use kontiki_replication::{Record, Request, Side, Standby, StoredRecord};
 
+use super::{
+    replacement,
+    users::{pods_of, volumes_of},
+};
 use crate::{
     action::{Action, Concurrency, Context, EventNote, Plan, Target},
     cluster_cache::{CachedPod, Change, ClusterCache, Key, PersistentVolume},
     controller::{Controller, Keys},
+    nodes,
     persistentvolume::local,
     pods,
 };
@@ -54,10 +60,7 @@ impl Controller for Failover {
                 keys.insert(Key::from_object(volume));
             }
             Change::Pod(delta) => delta.sides().for_each(&mut wake_for),
-            Change::Node(delta)
-                if delta.old.map(taints::is_unreachable)
-                    != delta.new.map(taints::is_unreachable) =>
-            {
+            Change::Node(delta) if delta.old.map(condition) != delta.new.map(condition) => {
                 self.all(cache, keys);
             }
             _ => {}
@@ -75,7 +78,7 @@ impl Controller for Failover {
         };
         let nodes = [Side::First, Side::Second].map(|side| side.node(volume));
         let mut plan = Plan::default();
-        for node in nodes.into_iter().flatten() {
+        for node in nodes.into_iter().flatten().chain(replacement::former_nodes(volume)) {
             let finishing = local::finish_for(cache, volume, node, &copy_key(node), context);
             match finishing {
                 Some(finishing) if !finishing.is_idle() => return finishing,
@@ -86,46 +89,35 @@ impl Controller for Failover {
                 None => {}
             }
         }
-        match StoredRecord::read(volume) {
-            None => plan.because("its record cannot be read"),
-            Some(stored) if stored.record.is_restored => plan.because("its record is restored"),
-            Some(stored) if stored.record.standby == Standby::Ready => {
-                request_takeover(cache, volume, stored, context, &mut plan);
-            }
-            Some(stored) => replace_pods(cache, volume, stored.record.writer, context, &mut plan),
+        let Some(stored) = StoredRecord::read(volume) else {
+            plan.because("its record cannot be read");
+            return plan;
+        };
+        let record = stored.record;
+        if record.is_restored {
+            plan.because("its record is restored");
+            return plan;
+        }
+        if record.standby == Standby::Ready {
+            request_takeover(cache, volume, stored, context, &mut plan);
+        }
+        replace_pods(cache, volume, record, context, &mut plan);
+        if plan.is_idle() {
+            replacement::plan(cache, volume, context, &mut plan);
+        }
+        if plan.is_idle() {
+            plan.then(replacement::forget_former_node(volume));
         }
         plan
     }
 }
 
+fn condition(node: &Node) -> (bool, bool) {
+    (nodes::is_ready(node), taints::is_unreachable(node))
+}
+
 fn is_replicated(volume: &PersistentVolume) -> bool {
     volume.annotation(RECORD).is_some()
-}
-
-/// Returns the volume of each of a pod's claims.
-fn volumes_of<'a>(
-    cache: &'a ClusterCache,
-    pod: &'a CachedPod,
-) -> impl Iterator<Item = Option<&'a PersistentVolume>> {
-    pod.claims.iter().map(|used| {
-        let claim = cache.persistent_volume_claims.get(&Key::new(pod.namespace(), &*used.name))?;
-        cache.persistent_volumes.get(&Key::new("", claim.volume_name())).map(|volume| &**volume)
-    })
-}
-
-/// Returns the pods that use a volume and have not ended.
-fn pods_of<'a>(
-    cache: &'a ClusterCache,
-    volume: &'a PersistentVolume,
-) -> impl Iterator<Item = &'a CachedPod> {
-    let claim = volume.claim_ref().map(|claim| claim.key());
-    let keys = claim.into_iter().flat_map(|claim| cache.volume_index.pods_of_claim(&claim));
-    let named = keys.filter_map(|key| cache.pods.get(key)).map(|pod| &**pod);
-    // A retained volume still names its former claim, whose name may be another claim's by now.
-    named.filter(|pod| {
-        !pod.is_terminal()
-            && volumes_of(cache, pod).flatten().any(|own| own.name() == volume.name())
-    })
 }
 
 /// Returns why deleting a pod would not let it run on `target`, or could make a second writer.
@@ -178,26 +170,30 @@ fn request_takeover(
     }
     let requested = stored.record.with_request(Request::Takeover);
     let Some(record) = requested.filter(|_| plan.lasting.is_empty()) else { return };
-    let annotation = StoredRecord { record, ..stored }.encode_next();
+    let annotation = stored.with_record(record).encode_next();
     let patch = Action::patch_object(volume, &json!({"annotations": {RECORD: annotation}}));
     let message = format!("The copy on {standby} takes over, because node {writer} is lost");
     plan.then([patch.note(EventNote::warning(volume, "TakeoverRequested", message))]);
 }
 
-/// Deletes the pods on the node of a copy that is behind. They can complete no write.
+/// Deletes the pods on the node of a copy that is behind or replaced. They can complete no write.
 fn replace_pods(
     cache: &ClusterCache,
     volume: &PersistentVolume,
-    writer: Side,
+    record: Record,
     context: Context<'_>,
     plan: &mut Plan,
 ) {
-    let [Some(current), Some(behind)] = [writer, writer.other()].map(|side| side.node(volume))
-    else {
+    let sides = [record.writer, record.writer.other()];
+    let [Some(current), Some(standby)] = sides.map(|side| side.node(volume)) else {
         return plan.because("its labels do not name two nodes");
     };
+    let is_behind = |node: &str| {
+        (node == standby && record.standby != Standby::Ready)
+            || replacement::former_nodes(volume).any(|former| former == node)
+    };
     let stranded = pods_of(cache, volume).filter(|pod| {
-        pod.bound_node() == Some(behind)
+        pod.bound_node().is_some_and(is_behind)
             && pod.metadata.deletion_grace_period_seconds != Some(0)
             && obstacle(cache, pod, current).is_none()
     });

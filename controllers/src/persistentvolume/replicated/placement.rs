@@ -4,12 +4,14 @@ use k8s_openapi::api::core::v1::Node;
 use kontiki_api::{
     Object,
     local_volumes::{PROVISIONED_BY, SELECTED_NODE, volume_name},
-    replicated_volumes::{KEY_ANNOTATION, PROVISIONER, RECORD, copy_key},
-    taints,
+    replicated_volumes::{PROVISIONER, RECORD, copy_key, room},
 };
-use kontiki_base::digest::sha256;
-use kontiki_replication::{Side, StoredRecord};
+use kontiki_replication::{Settings, Side, StoredRecord};
 
+use super::{
+    nodes::{self, Wanted},
+    settings,
+};
 use crate::{
     Options, VersionGate,
     action::{Context, EventNote, Plan},
@@ -17,14 +19,12 @@ use crate::{
         CachedPod, Change, ClusterCache, Key, PersistentVolume, PersistentVolumeClaim, StorageClass,
     },
     controller::{Controller, Keys},
-    nodes,
     persistentvolume::{REMINDER, local},
 };
 
-const ZONE: &str = "topology.kubernetes.io/zone";
 /// The folder in `spec.local.path`. No host has it, so a kubelet that does not know replicated
 /// volumes mounts nothing.
-const NO_DIRECTORY: &str = "/proc/kontiki-replicated";
+pub(super) const NO_DIRECTORY: &str = "/proc/kontiki-replicated";
 
 /// The controller that provisions. Its keys are claims.
 pub(crate) struct Provisioner {
@@ -75,7 +75,7 @@ impl Controller for Provisioner {
             }
             Change::StorageClass(_) => self.all(cache, keys),
             Change::Node(delta) => {
-                let offer = |node: &Node| (holds_copies(node), takes_copies(node));
+                let offer = |node: &Node| (room(node), nodes::takes_copy(node, 0));
                 if delta.old.map(offer) != delta.new.map(offer) {
                     self.all(cache, keys);
                 }
@@ -104,12 +104,16 @@ impl Controller for Provisioner {
         if let Some(reason) = self.obstacle(cache, class) {
             return failed(claim, &reason);
         }
+        let settings = match settings::read(class) {
+            Ok(settings) => settings,
+            Err(reason) => return failed(claim, &reason),
+        };
         let selected = claim.annotation(SELECTED_NODE);
         if selected.is_none() && class.waits_for_first_consumer() {
             return Plan::nothing("its pod has no node yet");
         }
-        if claim.spec()["dataSource"].is_object() {
-            return failed(claim, "a replicated volume cannot have a data source");
+        if local::is_copy(claim.spec()) {
+            return Plan::nothing("it is filled as a local volume first");
         }
         if let Some(reason) = local::unsupported(claim, class) {
             return failed(claim, &reason);
@@ -119,10 +123,13 @@ impl Controller for Provisioner {
         let Some(first) = first else {
             return local::choose_again(claim, format!("Node {name:?} can hold no copy"));
         };
+        if room(&**first) < Some(nodes::bytes(claim.request())) {
+            return local::choose_again(claim, format!("Node {name:?} has no room for the volume"));
+        }
         let Some(second) = second_node(cache, claim, first) else {
-            return failed(claim, "no other node that can hold a copy is ready and uncordoned");
+            return failed(claim, nodes::NONE);
         };
-        local::create(claim, &self.new_volume(claim, class, [first, second]), PROVISIONER)
+        local::create(claim, &self.new_volume(claim, class, [first, second], settings), PROVISIONER)
     }
 }
 
@@ -132,10 +139,12 @@ impl Provisioner {
         claim: &PersistentVolumeClaim,
         class: &StorageClass,
         nodes: [&Node; 2],
+        settings: Settings,
     ) -> PersistentVolume {
         let mut volume = local::new_volume(claim, class, &nodes, NO_DIRECTORY);
         volume.annotate(PROVISIONED_BY, PROVISIONER);
-        volume.annotate(RECORD, &StoredRecord::new(self.generation).encode_next());
+        let stored = StoredRecord { settings, ..StoredRecord::new(self.generation) };
+        volume.annotate(RECORD, &stored.encode_next());
         let keys = nodes.map(|node| copy_key(node.name()));
         let sides = [Side::First, Side::Second].map(|side| side.label().to_owned());
         volume.metadata_mut().labels = Some(keys.clone().into_iter().zip(sides).collect());
@@ -163,15 +172,9 @@ fn failed(claim: &PersistentVolumeClaim, reason: &str) -> Plan {
 }
 
 fn holds_copies(node: &Node) -> bool {
-    node.annotation(KEY_ANNOTATION).is_some()
+    room(node).is_some()
 }
 
-fn takes_copies(node: &Node) -> bool {
-    let is_cordoned = node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
-    holds_copies(node) && nodes::is_ready(node) && !taints::is_unreachable(node) && !is_cordoned
-}
-
-/// Chooses so that all volumes of a pod get the same node, also if they are planned at once.
 fn second_node<'a>(
     cache: &'a ClusterCache,
     claim: &PersistentVolumeClaim,
@@ -179,23 +182,15 @@ fn second_node<'a>(
 ) -> Option<&'a Node> {
     let mut pods = cache.volume_index.pods_of_claim(&Key::from_object(claim));
     let pod = pods.find_map(|key| cache.pods.get(key));
-    if let Some(name) = pod.and_then(|pod| node_of_sibling(cache, pod, first)) {
-        return cache.nodes.get(&Key::new("", name)).map(|node| &**node);
+    let pod = pod.map(|pod| &**pod);
+    let size = nodes::bytes(claim.request());
+    let sibling = pod.and_then(|pod| node_of_sibling(cache, pod, first));
+    let beside = sibling.and_then(|name| cache.nodes.get(&Key::new("", name))).map(|node| &**node);
+    if let Some(node) = beside {
+        // On any other node, the pod's volumes could not fail over together.
+        return (room(node) >= Some(size)).then_some(node);
     }
-    let zone = |node: &Node| node.metadata.labels.as_ref()?.get(ZONE).cloned();
-    let rank = |node: &&Node| {
-        let mut all = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
-        let repels_pod = all.any(|taint| {
-            let is_tolerated = |pod: &CachedPod| {
-                pod.tolerations.iter().any(|toleration| taints::tolerates(toleration, taint))
-            };
-            !pod.is_some_and(|pod| is_tolerated(pod))
-        });
-        let owner = pod.map_or(claim.uid(), |pod| pod.uid());
-        (repels_pod, zone(node) == zone(first), sha256(format!("{owner} {}", node.name())))
-    };
-    let others = cache.nodes.iter().map(|node| &**node).filter(|node| node.name() != first.name());
-    others.filter(|node| takes_copies(node)).min_by_key(rank)
+    nodes::choose(cache, &Wanted { first, pod, owner: claim.uid(), size, replaced: None })
 }
 
 /// Returns the other node of a replicated volume that the pod has on `first` already.

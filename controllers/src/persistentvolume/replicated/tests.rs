@@ -2,13 +2,13 @@ use std::time::Duration;
 
 use kontiki_api::{
     Object,
-    replicated_volumes::{KEY_ANNOTATION, RECORD},
+    replicated_volumes::{KEY_ANNOTATION, RECORD, ROOM_ANNOTATION},
     taints::UNREACHABLE,
 };
 use kontiki_json::json;
-use kontiki_replication::{Record, Request, Side, Standby, StoredRecord};
+use kontiki_replication::{CatchUp, Record, Request, Side, Standby, StoredRecord};
 
-use super::{Failover, Provisioner};
+use super::{Converter, Failover, Provisioner};
 use crate::{
     VersionGate,
     action::Plan,
@@ -26,6 +26,15 @@ fn holder(name: &str, zone: &str) -> String {
     format!("node {name} ready {}", json!({ "metadata": metadata }))
 }
 
+fn full(name: &str) -> String {
+    let annotations = json!({KEY_ANNOTATION: "k", ROOM_ANNOTATION: "0"});
+    format!("node {name} ready {}", json!({"metadata": {"annotations": annotations}}))
+}
+
+fn class_with(parameter: &str, value: &str) -> String {
+    format!("{CLASS} {}", json!({"parameters": {parameter: value}}))
+}
+
 fn lost(name: &str) -> String {
     let taints = json!([{"key": UNREACHABLE, "effect": "NoSchedule"}]);
     format!("node {name} ready {}", json!({"spec": {"taints": taints}}))
@@ -35,11 +44,17 @@ fn lost(name: &str) -> String {
 fn volume(name: &str, writer: Side, standby: Standby) -> String {
     let mut stored = StoredRecord::new(0);
     stored.record = Record { writer, standby, ..stored.record };
+    volume_with(name, &stored, "n2")
+}
+
+fn volume_with(name: &str, stored: &StoredRecord, second: &str) -> String {
+    let second = format!("copy.kontiki.dev/{second}");
     let metadata = json!({
         "annotations": {RECORD: stored.encode_next()},
-        "labels": {"copy.kontiki.dev/n1": "first", "copy.kontiki.dev/n2": "second"},
+        "labels": {"copy.kontiki.dev/n1": "first", second.as_str(): "second"},
+        "finalizers": ["copy.kontiki.dev/n1", second],
     });
-    let object = json!({ "metadata": metadata });
+    let object = json!({"metadata": metadata, "spec": {"capacity": {"storage": "8"}}});
     format!("claim {name} volume={name} phase=Bound bound\nvolume {name} claim={name} {object}")
 }
 
@@ -87,7 +102,16 @@ fn claim_that_can_get_no_volume_has_an_event_with_the_remedy() {
         (holder("n1", "a"), "", true, "there are 1. Such a node has the kernel module drbd"),
         (two.clone(), "", false, "need cluster version 6"),
         (two.clone(), "selected=n1 modes=RWX", true, "access mode ReadWriteMany"),
-        (two.clone(), r#"selected=n1 {"spec": {"dataSource": {}}}"#, true, "a data source"),
+        (
+            two.clone(),
+            r#"selected=n1 {"spec": {"dataSource": {}}}"#,
+            true,
+            "the data source has to be",
+        ),
+        (format!("{two}\n{}", full("n1")), "selected=n1", true, "has no room for the volume"),
+        (format!("{two}\n{}", full("n2")), "selected=n1", true, "is uncordoned and has room"),
+        (format!("{two}\n{}", class_with("copies", "3")), "", true, "parameter copies is unknown"),
+        (format!("{two}\n{}", class_with("replaceAfter", "5s")), "", true, "at least a minute"),
         (two, "selected=n3", true, "Node \"n3\" can hold no copy"),
     ] {
         let fake = Fake::new(&format!("{CLASS}\n{nodes}\nclaim data class=twice {claim}"));
@@ -133,5 +157,115 @@ fn nothing_is_written_unless_the_pod_can_follow_its_volume() {
         let plan = fail_over(&Fake::new(&format!("{nodes}\n{volumes}\n{pod}")), 60);
         let notes: String = plan.lasting.iter().map(|note| note.message.as_str()).collect();
         assert!(plan.is_idle() && notes.contains(expected), "{pod}: {notes} {}", render(&plan));
+    }
+}
+
+fn overdue() -> StoredRecord {
+    StoredRecord {
+        catch_up: Some(CatchUp::Overdue),
+        ports: [Some(1), Some(2)],
+        ..StoredRecord::new(0)
+    }
+}
+
+fn three_holders() -> String {
+    ["n1", "n2", "n3"].map(|name| holder(name, "a")).join("\n")
+}
+
+#[test]
+fn overdue_standby_is_replaced_and_its_node_is_forgotten_once_it_has_removed_its_files() {
+    let mut fake =
+        Fake::new(&format!("{}\n{}", three_holders(), volume_with("data", &overdue(), "n2")));
+    fake.apply(fail_over(&fake, 0), |_| {});
+    let volume = fake.cache.persistent_volumes.get(&Key::new("", "data")).unwrap().clone();
+    let stored = StoredRecord::read(&*volume).unwrap();
+    assert_eq!((stored.ports, stored.catch_up), ([Some(1), None], None));
+    assert_ne!(stored.record.pair, 0);
+    let labels = volume.metadata().labels.clone().unwrap();
+    assert_eq!(Vec::from_iter(labels.values()), ["first", "former", "second"]);
+    assert_eq!(volume.metadata().finalizers.as_ref().unwrap().len(), 3);
+    let terms = &volume.spec()["nodeAffinity"]["required"]["nodeSelectorTerms"];
+    assert_eq!(terms[0]["matchExpressions"][0]["values"], json!(["n1", "n3"]));
+    assert!(fail_over(&fake, 600).is_idle());
+
+    let annotations = json!({RECORD: stored.encode_next()});
+    let object = json!({"metadata": {"labels": labels, "annotations": annotations}});
+    fake.add(&format!("volume data claim=data {object}"));
+    let text = render(&fail_over(&fake, 0));
+    assert!(text.starts_with("patch PersistentVolume data"), "{text}");
+}
+
+#[test]
+fn standby_is_replaced_only_beside_a_live_writer_and_if_a_node_has_room() {
+    let mut forced = overdue();
+    forced.record.request = Some(Request::Takeover);
+    let restored = StoredRecord { record: overdue().record.restored(), ..overdue() };
+    let without_n2 = format!("{}\n{}", holder("n1", "a"), holder("n3", "a"));
+    for (nodes, stored, expected) in [
+        (three_holders(), overdue(), true),
+        (three_holders(), StoredRecord::new(0), false),
+        (three_holders(), forced, false),
+        (three_holders(), restored, false),
+        (format!("{}\n{}", three_holders(), lost("n1")), overdue(), false),
+        (format!("{}\n{}", three_holders(), full("n3")), overdue(), false),
+        (without_n2, StoredRecord::new(0), true),
+    ] {
+        let mut fake = Fake::new(&format!("{nodes}\n{}", volume_with("data", &stored, "n2")));
+        fake.cache.leading_since = Some(fake.moment().instant);
+        assert_eq!(!fail_over(&fake, 60).is_idle(), expected, "{nodes} {stored:?}");
+    }
+}
+
+#[test]
+fn standby_follows_the_newer_copy_of_a_sibling_once_that_is_ready() {
+    for (standby, pair, expected) in
+        [(Standby::Ready, 9, true), (Standby::NotReady, 9, false), (Standby::Ready, 1, false)]
+    {
+        let mut own = StoredRecord::new(0);
+        own.record = Record { standby: Standby::Ready, pair: 5, ..own.record };
+        let sibling =
+            StoredRecord { record: Record { standby, pair, ..own.record }, ..own.clone() };
+        let volumes = [volume_with("data", &own, "n2"), volume_with("log", &sibling, "n3")];
+        let fake = Fake::new(&format!("{}\n{}\n{MEMBER},log", three_holders(), volumes.join("\n")));
+        assert_eq!(!fail_over(&fake, 0).is_idle(), expected, "{standby:?} {pair}");
+    }
+}
+
+#[test]
+fn local_volume_is_converted_once_it_has_its_data_and_a_second_node() {
+    let annotations = json!({KEY_ANNOTATION: "k", "kontiki.dev/local-volumes": "/d"});
+    let first = format!("node n1 ready {}", json!({"metadata": {"annotations": annotations}}));
+    let full_first = first.replace(r#""k""#, &format!(r#""k","{ROOM_ANNOTATION}":"7""#));
+    for (second, path, more, expected) in [
+        (holder("n2", "a"), "/d/data", "other", "patch PersistentVolume data"),
+        (holder("n2", "a"), "/d/data", "kontiki.dev/volume-source", "waits for its data"),
+        (holder("n2", "a"), "/former/data", "other", "outside of the data folder"),
+        (format!("{}\n{full_first}", holder("n2", "a")), "/d/data", "other", "n1 needs as much"),
+        (full("n2"), "/d/data", "other", "is uncordoned and has room"),
+    ] {
+        let object = json!({
+            "metadata": {
+                "annotations": {
+                    "pv.kubernetes.io/provisioned-by": "kontiki.dev/local", more: "{}",
+                    "kontiki.dev/local-volume-ready": "true", "kontiki.dev/replicate": "true",
+                },
+                "labels": {"kontiki.dev/node": "n1"},
+                "finalizers": ["kontiki.dev/local-volume"],
+            },
+            "spec": {"capacity": {"storage": "8"}, "local": {"path": path}},
+        });
+        let mut fake = Fake::new(&format!("{first}\n{second}\nvolume data {object}"));
+        let converter = Converter { gate: VersionGate::new(|| true), generation: 3 };
+        let plan = converter.plan(&fake.cache, &Key::new("", "data"), context());
+        let text = format!("{} {:?}", render(&plan), plan.reasons);
+        assert!(text.contains(expected), "{text}");
+        if !plan.is_idle() {
+            fake.apply(plan, |_| {});
+            let volume = &**fake.cache.persistent_volumes.get(&Key::new("", "data")).unwrap();
+            let stored = StoredRecord::read(volume).unwrap();
+            assert!(stored.is_formatted && stored.record.pair != 0, "{stored:?}");
+            let finalizers = volume.metadata().finalizers.clone().unwrap();
+            assert_eq!(finalizers, ["copy.kontiki.dev/n1", "copy.kontiki.dev/n2"]);
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use futures::future::select_all;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kontiki_api::{Object, replicated_volumes::RECORD, taints};
 use kontiki_client::{Client, Error, ObjectKey, Patch};
 use kontiki_command::session::ConnectionArguments;
@@ -16,8 +16,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::claim_name;
-use crate::objects;
+use super::bound_volume;
 
 /// How long the node has to take the volume.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
@@ -43,14 +42,8 @@ impl Promote {
         let session = self.connection.open()?;
         let client = &session.client;
         let node = &self.node;
-        let claim = claim_name(&self.claim);
-        let claim = client.get::<PersistentVolumeClaim>(&session.namespace, claim).await?;
-        let key = ObjectKey::from_object(&claim);
-        let name = claim.spec.and_then(|spec| spec.volume_name);
-        let name = name.with_context(|| format!("claim {key} has no volume yet"))?;
-        let volume = client.get::<PersistentVolume>("", &name).await?;
-        let is_bound = objects::claim_of(&volume).as_ref() == Some(&key);
-        ensure!(is_bound, "claim {key} is not bound to volume {name}");
+        let (key, volume) = bound_volume(&session, &self.claim).await?;
+        let name = volume.name();
         let copies = Copies::of(&volume);
         let copies = copies.with_context(|| format!("claim {key} has no replicated volume"))?;
         if let Some(record) = promoted(&copies, node, self.force)? {
@@ -71,7 +64,7 @@ impl Promote {
                      whole, and the other one has to be promoted"
                 ));
             }
-            self.follow(client, &name).await?;
+            self.follow(client, name).await?;
         }
         session.output.line(&format!("claim {key} uses its copy on node {node}"))
     }
@@ -120,7 +113,7 @@ impl Promote {
 
 /// Returns the record that lets `node` become the writer, or `None` if it is that already.
 fn promoted(copies: &Copies<'_>, node: &str, is_forced: bool) -> Result<Option<Record>> {
-    let Copies { writer, standby, record } = *copies;
+    let Copies { writer, standby, record, .. } = *copies;
     ensure!(
         node == writer || node == standby,
         "node {node} has no copy; choose {writer} or {standby}"
@@ -139,6 +132,7 @@ fn promoted(copies: &Copies<'_>, node: &str, is_forced: bool) -> Result<Option<R
             standby: Standby::NotReady,
             request: None,
             is_restored: false,
+            pair: record.pair,
         }),
         _ if node == writer => record.request.map(|_| Record { request: None, ..record }),
         // The node takes the volume itself, and only if its copy is whole.
@@ -151,7 +145,7 @@ async fn write(client: &Client, volume: &PersistentVolume, record: Record) -> Re
     let patch = Patch::Merge(json!({"metadata": {
         "uid": volume.uid(),
         "resourceVersion": volume.metadata.resource_version,
-        "annotations": {RECORD: StoredRecord { record, ..stored }.encode_next()},
+        "annotations": {RECORD: stored.with_record(record).encode_next()},
     }}));
     client.patch::<PersistentVolume>(&ObjectKey::from_object(volume), patch).await.map(drop)
 }
@@ -179,7 +173,11 @@ mod tests {
             (ready.restored(), "b", true, Ok(Some(Record { writer: Side::Second, ..behind }))),
             (ready, "c", true, Err("node c has no copy; choose a or b")),
         ] {
-            let found = promoted(&Copies { writer: "a", standby: "b", record }, node, is_forced);
+            let found = promoted(
+                &Copies { writer: "a", standby: "b", record, catch_up: None },
+                node,
+                is_forced,
+            );
             match expected {
                 Ok(expected) => assert_eq!(found.unwrap(), expected, "{record:?} {node}"),
                 Err(text) => assert!(found.unwrap_err().to_string().contains(text), "{text}"),

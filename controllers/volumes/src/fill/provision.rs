@@ -9,13 +9,14 @@ use kontiki_api::{
     Object,
     local_volumes::{PROVISIONER, SELECTED_NODE, volume_name},
     quantity::Quantity,
+    replicated_volumes,
 };
 use kontiki_client::Client;
 use kontiki_transfer::state::Source;
 
 use crate::{
-    claims::{Claims, DataSource, volume_mode},
-    objects::{self, BLOCK, annotation, image_size},
+    claims::{Claims, DataSource},
+    objects::{self, BLOCK, annotation, image_size, volume_mode},
     snapshots::api::{Content, Snapshot},
     writes::Write,
 };
@@ -34,7 +35,9 @@ pub(super) async fn provision(
         .or_else(|| claim.spec.as_ref()?.storage_class_name.as_deref());
     let class: StorageClass = client.get("", class.unwrap_or_default()).await?;
     // The class is checked again, because users can write the annotation that hands a claim over.
-    ensure!(class.provisioner == PROVISIONER, "the StorageClass {} is not local", class.name());
+    let is_replicated = class.provisioner == replicated_volumes::PROVISIONER;
+    let is_own = class.provisioner == PROVISIONER || is_replicated;
+    ensure!(is_own, "the StorageClass {} is not local", class.name());
     let node: Node = client.get("", annotation(claim, SELECTED_NODE).unwrap_or_default()).await?;
     let source = match DataSource::from_claim(claim).context("the claim has no data source")? {
         DataSource::Snapshot(name) => from_snapshot(client, claim, name).await?,
@@ -55,7 +58,10 @@ pub(super) async fn provision(
         }
     };
     let policy = class.reclaim_policy.as_deref().unwrap_or("Delete");
-    let volume = objects::new_volume(&volume_name(claim.uid()), claim, &node, policy, &source)?;
+    let mut volume = objects::new_volume(&volume_name(claim.uid()), claim, &node, policy, &source)?;
+    if is_replicated {
+        objects::ask_for_replication(&mut volume);
+    }
     Ok(Write::create(&volume).send(client).await?)
 }
 

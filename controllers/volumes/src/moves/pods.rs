@@ -40,7 +40,11 @@ async fn list(client: &Client, group: &[Moving], more_fields: &str) -> Result<Ve
 
 /// Fails unless each of these pods may be evicted now, and can be replaced on another node.
 pub(super) async fn check(client: &Client, group: &[Moving], pods: &[Pod]) -> Result<()> {
-    let force = group.iter().any(|moving| moving.state.force);
+    check_evictable(client, pods, group.iter().any(|moving| moving.state.force)).await
+}
+
+/// With `force`, pods without a controller pass too.
+pub(crate) async fn check_evictable(client: &Client, pods: &[Pod], force: bool) -> Result<()> {
     for pod in pods {
         if pod.is_deleting() || pod.spec.as_ref().is_none_or(|spec| spec.node_name.is_none()) {
             continue;
@@ -81,7 +85,7 @@ pub(super) async fn evict_from(client: &Client, group: &[Moving], node: &str) ->
     Ok(())
 }
 
-async fn evict(client: &Client, pod: &Pod, is_dry_run: bool) -> Result<()> {
+pub(crate) async fn evict(client: &Client, pod: &Pod, is_dry_run: bool) -> Result<()> {
     let key = ObjectKey::from_object(pod);
     let mut eviction = json!({
         "apiVersion": "policy/v1", "kind": "Eviction",

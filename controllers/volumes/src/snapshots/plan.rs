@@ -19,8 +19,8 @@ use super::api::{
     Snapshot,
 };
 use crate::{
-    claims::{Claims, DataSource, awaits, has_image, named_volume, volume_mode},
-    objects::{annotation, node_of},
+    claims::{Claims, DataSource, awaits, has_image, named_volume},
+    objects::{annotation, data_node, volume_mode},
     workers::Plan,
     writes::{Write, has_finalizer},
 };
@@ -153,7 +153,7 @@ impl Cache {
             ensure!(!claim.is_deleting(), "the claim {name} is being deleted");
             return Ok(write);
         }
-        let handle = format!("{}/{}", node_of(&volume).unwrap_or_default(), volume.name());
+        let handle = format!("{}/{}", data_node(&volume).unwrap_or_default(), volume.name());
         let spec = json!({
             "deletionPolicy": class.deletion_policy,
             "driver": PROVISIONER,
@@ -260,7 +260,7 @@ impl Cache {
         let Some((node, volume)) = content.volume() else {
             return Some(Step::Take(content.clone()));
         };
-        let volume = self.claims.volume(volume).filter(|volume| node_of(volume) == Some(node));
+        let volume = self.claims.volume(volume).filter(|volume| data_node(volume) == Some(node));
         let (Some(snapshot), Some(volume)) = (snapshot, volume) else {
             // If the volume has moved, the VolumeSnapshot gets a new content for its new node.
             return Some(Step::Write(Write::delete(&**content)));

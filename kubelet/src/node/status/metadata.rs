@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use k8s_openapi::api::core::v1::{Node, NodeSpec, NodeStatus};
-use kontiki_api::{local_volumes::DIRECTORY_ANNOTATION, replicated_volumes::KEY_ANNOTATION};
+use kontiki_api::local_volumes::DIRECTORY_ANNOTATION;
 
 use crate::{options::Options, runtime::import::architecture};
 
@@ -25,12 +25,10 @@ pub fn default_labels(options: &Options) -> BTreeMap<String, String> {
 pub fn annotations(
     options: &Options,
     local_volumes: Option<&Path>,
-    replication_key: Option<String>,
 ) -> BTreeMap<String, Option<String>> {
     let directory = local_volumes.map(|directory| directory.display().to_string());
     [
         (DIRECTORY_ANNOTATION.to_owned(), directory),
-        (KEY_ANNOTATION.to_owned(), replication_key),
         options.cloud.annotation(&options.node_addresses),
     ]
     .into()

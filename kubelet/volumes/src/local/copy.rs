@@ -28,10 +28,10 @@ use super::{
         self,
         guard::{PAUSE_MAX, Writers},
     },
-    image::{COPY_PREFIX, Image, TEMPORARY},
-    location,
+    image::{COPY_PREFIX, TEMPORARY},
     mounted::Mounted,
-    plan, space, sync,
+    original::Original,
+    space,
 };
 use crate::{VolumeManager, in_background};
 
@@ -84,7 +84,7 @@ impl Drop for Temporary {
 pub(crate) struct Prepared {
     manager: Arc<VolumeManager>,
     volume: String,
-    image: Image,
+    original: Original,
     files: Arc<Files>,
     temporary: Temporary,
     has_reflinks: bool,
@@ -102,16 +102,17 @@ impl Prepared {
         link: &Sender,
     ) -> io::Result<Prepared> {
         let only_copy = manager.local_volumes.copies.lock(volume).await;
-        let image = find_image(manager, volume).await?;
-        let file = image.file.clone();
+        let original = Original::find(manager, volume).await?;
+        let file = original.image.file.clone();
+        let may_share = original.may_share_blocks();
         let directory = manager.options.paths.local_volumes().join(TEMPORARY);
         let (files, temporary, has_reflinks) =
-            in_background(move || open(&file, directory)).await?;
+            in_background(move || open(&file, directory, may_share)).await?;
         let files = Arc::new(files);
         let mut prepared = Prepared {
             manager: manager.clone(),
             volume: volume.to_owned(),
-            image,
+            original,
             files: files.clone(),
             temporary,
             has_reflinks,
@@ -157,7 +158,8 @@ impl Prepared {
         if let Ok(outcome) = timeout(PAUSE_MAX, trial).await {
             return outcome;
         }
-        if freeze::writers(&self.manager, &self.volume, &self.image)? == Writers::default() {
+        if freeze::writers(&self.manager, &self.volume, &self.original.image)? == Writers::default()
+        {
             return Ok(());
         }
         Err(freeze::too_long("the volume was not frozen, because a trial took more than"))
@@ -168,7 +170,7 @@ impl Prepared {
     async fn forget_changed_files(&mut self) -> io::Result<bool> {
         let mut recorded = mem::take(&mut self.recorded);
         let count = recorded.len();
-        let file = self.image.file.clone();
+        let file = self.original.image.file.clone();
         // The volume's lock is held, because an unmount would fail while these files are open.
         let lock = self.manager.local_volumes.lock(&self.volume).lock_owned().await;
         self.recorded = in_background(move || {
@@ -184,13 +186,13 @@ impl Prepared {
 
     async fn record_files(&self) -> io::Result<Vec<Entry>> {
         let (_lock, device) = self.lock_and_flush().await?;
-        let Some(root) = device.and(self.image.mount_point.clone()) else { return Ok(Vec::new()) };
+        let Some(root) = device.and(self.original.root().await?) else { return Ok(Vec::new()) };
         let paths = in_background(move || Ok(unchanged::large_files(&root))).await?;
         if paths.is_empty() {
             return Ok(Vec::new());
         }
-        let writers = freeze::writers(&self.manager, &self.volume, &self.image)?;
-        let file = self.image.file.clone();
+        let writers = freeze::writers(&self.manager, &self.volume, &self.original.image)?;
+        let file = self.original.image.file.clone();
         let record = in_background(move || Ok(unchanged::record(&Mounted::open(&file)?, &paths)));
         freeze::during(&self.manager, &writers, record).await
     }
@@ -199,9 +201,8 @@ impl Prepared {
     /// the lock and the image's device, if any.
     async fn lock_and_flush(&self) -> io::Result<(OwnedMutexGuard<()>, Option<PathBuf>)> {
         let lock = self.manager.local_volumes.lock(&self.volume).lock_owned().await;
-        location::refuse_replaced(&self.manager, &self.volume, &self.image.file).await?;
-        let device = self.image.device().await.map_err(io::Error::other)?;
-        let image = self.image.clone();
+        let device = self.original.device(&self.manager, &self.volume).await?;
+        let image = self.original.image.clone();
         let files = self.files.clone();
         in_background(move || {
             let inode = files.image.metadata()?.ino();
@@ -224,21 +225,23 @@ impl Prepared {
         let (_lock, device) = self.lock_and_flush().await?;
         let Some(device) = device else {
             self.copy_rest(&[]).await?;
+            self.original.check()?;
             return Ok(self.temporary);
         };
-        let writers = freeze::writers(&self.manager, &self.volume, &self.image)?;
+        let writers = freeze::writers(&self.manager, &self.volume, &self.original.image)?;
         let rest = Box::pin(self.copy_frozen(device, recorded));
         freeze::during(&self.manager, &writers, rest).await?;
         // The writers are checked again, because a pod that got the device just before the lock was
         // taken may have started since.
-        if freeze::writers(&self.manager, &self.volume, &self.image)? != writers {
+        if freeze::writers(&self.manager, &self.volume, &self.original.image)? != writers {
             return Err(io::Error::other("a pod of the volume started or ended during the copy"));
         }
+        self.original.check()?;
         Ok(self.temporary)
     }
 
     async fn copy_frozen(&self, device: PathBuf, mut recorded: Vec<Entry>) -> io::Result<()> {
-        let image = self.image.clone();
+        let image = self.original.image.clone();
         let confirmed = in_background(move || {
             match image.mount_point {
                 Some(_) => unchanged::confirm(&Mounted::open(&image.file)?, &mut recorded),
@@ -259,30 +262,18 @@ impl Prepared {
     }
 }
 
-async fn find_image(manager: &VolumeManager, name: &str) -> io::Result<Image> {
-    let found = sync::fetch(manager, name).await?.filter(plan::is_usable).ok_or_else(|| {
-        io::Error::other(format!(
-            "local volume {name:?} is not on this node, or waits for its data"
-        ))
-    })?;
-    if !location::has_own_image(&found).await? {
-        plan::check_path(&found, &manager.options.paths.local_volumes())
-            .map_err(io::Error::other)?;
-    }
-    Ok(sync::image_of(&found))
-}
-
 /// Opens the image and a temporary file for its copy. The flag says whether the node's file system
 /// supports reflinks.
-fn open(path: &Path, directory: PathBuf) -> io::Result<(Files, Temporary, bool)> {
+fn open(path: &Path, directory: PathBuf, may_share: bool) -> io::Result<(Files, Temporary, bool)> {
     let image = File::open(path).map_err(|error| {
         io::Error::new(error.kind(), format!("cannot open {}: {error}", path.display()))
     })?;
     let (temporary, copy) = Temporary::create(&directory)?;
     let (_probe, empty) = Temporary::create(&directory)?;
     // An image in a former data directory may be on another file system.
-    let has_reflinks =
-        image.metadata()?.dev() == copy.metadata()?.dev() && ioctl_ficlone(&copy, &empty).is_ok();
+    let has_reflinks = may_share
+        && image.metadata()?.dev() == copy.metadata()?.dev()
+        && ioctl_ficlone(&copy, &empty).is_ok();
     let size = allocated(&image)?;
     // A reflink only needs room for what is overwritten while it exists.
     space::check(&directory, if has_reflinks { size.min(REFLINK_BYTES_MAX) } else { size })?;

@@ -11,6 +11,7 @@ use std::{io, process::Stdio, time::Duration};
 use kontiki_base::tasks::TaskKind;
 use kontiki_kubelet_core::resources::hierarchy::Hierarchy;
 use kontiki_kubelet_runtime::protect;
+use kontiki_replication::Side;
 use kontiki_transfer::PauseTooLong;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -45,13 +46,15 @@ pub(super) fn device_users(manager: &VolumeManager) -> impl Iterator<Item = Use>
     device_uses(manager).filter(|volume_use| !volume_use.is_torn_down)
 }
 
-/// Returns the uses of local block volumes, including those whose tear-down is under way.
+/// Returns the uses of local and replicated block volumes, including those whose tear-down is under way.
 pub(super) fn device_uses(manager: &VolumeManager) -> impl Iterator<Item = Use> {
     manager.storage.list().into_iter().filter(move |volume_use| {
         let volume = &volume_use.record.volume;
         let node = &manager.node.name;
         volume.is_block()
-            && volume.persistent_volume().is_some_and(|found| plan::is_made_here(found, node))
+            && volume.persistent_volume().is_some_and(|found| {
+                plan::is_made_here(found, node) || Side::on_node(found, node).is_some()
+            })
             && volume_use.record.ready.is_some()
     })
 }

@@ -246,6 +246,11 @@ impl Image {
     }
 }
 
+/// Grows a mounted file system to the size of its device.
+pub(crate) async fn grow_file_system(device: &Path) -> Result<(), Error> {
+    Ok(e2fsprogs::run("resize2fs", &[device]).await?)
+}
+
 /// Returns the arguments of `mkfs.ext4`. No blocks are reserved for root, so that containers can
 /// use the whole volume.
 pub(crate) fn format_arguments(target: &Path) -> Vec<OsString> {

@@ -42,7 +42,7 @@ pub(super) async fn find(
 /// Fails if the volume is attached from another file than `image`, which is then stale or missing.
 /// Only this node's mounts and its pods' devices count, because other nodes on the same kernel may
 /// have attached images of the same name.
-pub(super) async fn refuse_replaced(
+pub(crate) async fn refuse_replaced(
     manager: &VolumeManager,
     name: &str,
     image: &Path,

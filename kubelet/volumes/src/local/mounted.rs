@@ -1,4 +1,4 @@
-//! Freezes the file system of a local volume. No other module may freeze a file system.
+//! Freezes the file system of a local or replicated volume. No other module may freeze a file system.
 //!
 //! The kernel freezes whichever file system a descriptor is on, and an unmounted mount point is on
 //! the node's own file system. The checks therefore run on the descriptor that is frozen, not on a
@@ -11,13 +11,16 @@ use std::{
         fd::{AsFd, BorrowedFd},
         unix::fs::MetadataExt,
     },
-    path::Path,
+    path::{Path, PathBuf},
 };
 
+use kontiki_kubelet_drbd::{Resource, device_path};
 use rustix::{
     fs::{Mode, OFlags, major, minor},
     ioctl::{Getter, NoArg, Opcode, ioctl, opcode},
 };
+
+use crate::filesystem;
 
 const FIFREEZE: Opcode = opcode::read_write::<i32>(b'X', 119);
 const FITHAW: Opcode = opcode::read_write::<i32>(b'X', 120);
@@ -26,14 +29,18 @@ const LOOP_MAJOR: u32 = 7;
 
 /// The open root of the file system in a local volume's image.
 #[derive(Debug)]
-pub(super) struct Mounted(File);
+pub(crate) struct Mounted(File);
 
 #[expect(unsafe_code, reason = "rustix has no functions for these ioctls")]
 impl Mounted {
-    /// Opens `local-volumes/V`, if it is mounted from `image`, which is `local-volumes/V.img`.
+    /// Opens `local-volumes/V`, if it is mounted from `image`, which is `local-volumes/V.img`. For
+    /// the data of a copy, it opens a pod's mount.
     pub(super) fn open(image: &Path) -> io::Result<Mounted> {
         let refused =
             || io::Error::other(format!("{} is not a mounted local volume", image.display()));
+        if volume_of_copy(image).is_some() {
+            return Mounted::find_copy(image)?.map(|(_, mounted)| mounted).ok_or_else(refused);
+        }
         // Only images in `local-volumes` are accepted, because the node's own disk may be a loop
         // device too.
         let directory = image.parent().filter(|parent| parent.ends_with("local-volumes"));
@@ -50,6 +57,24 @@ impl Mounted {
             return Err(refused());
         }
         Ok(Mounted(root))
+    }
+
+    /// Returns a mount of the DRBD device over the data of a copy, or `None` if it has none.
+    pub(crate) fn find_copy(data: &Path) -> io::Result<Option<(PathBuf, Mounted)>> {
+        let resource = Resource::new(volume_of_copy(data).ok_or(io::ErrorKind::InvalidFilename)?);
+        let Some(number) = resource.minor().map_err(io::Error::other)? else { return Ok(None) };
+        let device = fs::metadata(device_path(number))?.rdev();
+        let name = format!("{}:{}", major(device), minor(device));
+        let mut mounts = filesystem::mounts_below(Path::new("/"))?.into_iter();
+        let is_whole =
+            |mount: &filesystem::Mount| mount.device == name && mount.root == Path::new("/");
+        let Some(mount) = mounts.find(is_whole) else { return Ok(None) };
+        let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let root = File::from(rustix::fs::open(&mount.path, flags, Mode::empty())?);
+        if root.metadata()?.dev() != device {
+            return Err(io::Error::other("a pod of the volume has ended during the copy"));
+        }
+        Ok(Some((mount.path, Mounted(root))))
     }
 
     /// Returns the device and inode of the file behind a loop device, or `None` if its entry in
@@ -71,10 +96,17 @@ impl Mounted {
     }
 
     /// Thaws the file system. Fails if it is not frozen.
-    pub(super) fn thaw(&self) -> io::Result<()> {
+    pub(crate) fn thaw(&self) -> io::Result<()> {
         // SAFETY: the call ignores its argument.
         Ok(unsafe { ioctl(&self.0, NoArg::<FITHAW>::new()) }?)
     }
+}
+
+/// Returns `V` for the path `local-volumes/copies/V/data`.
+fn volume_of_copy(data: &Path) -> Option<&str> {
+    let folder = data.parent().filter(|_| data.ends_with("data"))?;
+    folder.parent().filter(|above| above.ends_with("local-volumes/copies"))?;
+    folder.file_name()?.to_str()
 }
 
 impl AsFd for Mounted {

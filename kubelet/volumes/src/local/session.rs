@@ -15,7 +15,7 @@ use super::{
     backup,
     copy::Prepared,
     image::{self, Image},
-    location, sync, transfer,
+    location, original, sync, transfer,
 };
 use crate::{VolumeManager, in_background};
 
@@ -58,6 +58,9 @@ async fn run(manager: &Arc<VolumeManager>, link: &mut Link) -> io::Result<Outcom
         in_background(move || create_folder(&folder)).await?;
     }
     match task {
+        Task::Inspect(File::Image(name)) if manager.copies.tenure(&name).is_some() => {
+            inspect(&original::data_of_copy(manager, &name)).await
+        }
         Task::Inspect(File::Image(name)) => {
             inspect(&Box::pin(location::find(manager, &name, path)).await?).await
         }

@@ -29,12 +29,17 @@ pub fn set_reserve(reserve: Reserve) {
     let _ = RESERVE.set(reserve);
 }
 
-/// Fails unless the disk has room for `more` bytes. Blocks the thread.
-pub(crate) fn check(directory: &Path, more: u64) -> io::Result<()> {
+/// Returns the bytes that can be used without evicting pods. Blocks the thread.
+pub(crate) fn usable(directory: &Path) -> io::Result<u64> {
     let disk = rustix::fs::statvfs(directory)?;
     let [capacity, free] = [disk.f_blocks, disk.f_bavail].map(|n| n.saturating_mul(disk.f_frsize));
     let threshold = RESERVE.get().map_or(0, |reserve| reserve(capacity));
-    let room = room(capacity, free, threshold);
+    Ok(room(capacity, free, threshold))
+}
+
+/// Fails unless the disk has room for `more` bytes. Blocks the thread.
+pub(crate) fn check(directory: &Path, more: u64) -> io::Result<()> {
+    let room = usable(directory)?;
     if more < room {
         return Ok(());
     }

@@ -98,10 +98,15 @@ impl LocalVolumes {
             object.metadata.resource_version.as_ref()?.parse().ok()
         };
         let deadline = Instant::now() + READY_TIMEOUT;
+        let mut was_cached = false;
         loop {
             let mut progressed = std::pin::pin!(self.progressed.notified());
             progressed.as_mut().enable();
             let cached = self.store.get().and_then(|store| store.get(&ObjectKey::new("", name)));
+            // The volume may have become a replicated one, which the next attempt will see.
+            if std::mem::replace(&mut was_cached, cached.is_some()) && cached.is_none() {
+                return Err(Error::NotReady { name: name.to_owned() });
+            }
             let cached = cached.filter(|cached| revision(cached) >= revision(volume));
             let latest = cached.as_deref().unwrap_or(volume);
             // A recovery may have changed the path, and an image at the former one is not backed up.

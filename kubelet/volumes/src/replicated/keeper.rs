@@ -4,33 +4,35 @@
 //! answers, and because any command may wait for a stalled disk.
 
 mod actions;
+mod membership;
 mod repairs;
+mod upkeep;
 
-use std::{collections::BTreeSet, num::NonZeroU64, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::{BoxFuture, OptionFuture};
 use k8s_openapi::api::core::v1::PersistentVolume;
-use kontiki_api::replicated_volumes::copy_key;
-use kontiki_base::{backoff::Backoff, digest::sha256, errors::error_chain};
+use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{ObjectKey, Store};
-use kontiki_kubelet_drbd::{
-    Files, History, Layers, Link, Resource, Status, device_path, handler::Calls,
-};
+use kontiki_kubelet_drbd::{Files, Layers, Link, Resource, Status, device_path, handler::Calls};
 use kontiki_replication::{
-    Action, Answer, Connection, Device, Record, Request, Step, answer_handler, next_step,
+    Action, Answer, Connection, Device, Record, Request, Side, Step, StoredRecord, answer_handler,
+    next_step,
 };
 use tokio::time::{Instant, sleep};
 
 use self::{actions::Outcome, repairs::Repairs};
 use super::{
-    gate::Gate,
+    chores::Chores,
     link,
     observer::{Observation, Observer},
     record::Snapshot,
 };
 use crate::{
-    Error, VolumeManager, in_background,
-    local::{plan, space, sync::drop_finalizer},
+    Error, VolumeManager,
+    gate::Gate,
+    in_background,
+    local::{mounted::Mounted, plan},
 };
 
 /// How often the kernel is looked at. It has no event for a disk that completes nothing.
@@ -54,6 +56,11 @@ struct Keeper<'a> {
     calls: Calls,
     observer: Observer,
     repairs: Repairs,
+    chores: Chores,
+    /// Why the last chore has failed.
+    chore_problem: Option<String>,
+    /// The pair that the copy has last joined.
+    pair: u64,
     /// The record as it was last read or written, and the time of the read.
     latest: Option<(Snapshot, Instant)>,
     running: Option<BoxFuture<'static, Outcome>>,
@@ -80,6 +87,9 @@ pub(super) async fn run(
         calls: Calls::default(),
         observer: Observer::new(Instant::now()),
         repairs: Repairs::new(),
+        chores: Chores::new(Instant::now()),
+        chore_problem: None,
+        pair: 0,
         latest: None,
         running: None,
         unevicted: BTreeSet::new(),
@@ -95,10 +105,15 @@ pub(super) async fn run(
         let cached = store.get(&ObjectKey::new("", keeper.name.as_str()));
         let is_idle =
             keeper.running.is_none() && !manager.storage.uses_persistent_volume(&keeper.name);
+        let has_copy =
+            |volume: &PersistentVolume| Side::on_node(volume, &manager.node.name).is_some();
         let outcome = match cached.as_deref() {
-            Some(volume) if !(is_idle && plan::is_released(volume)) => keeper.advance(volume).await,
-            None if !is_idle => keeper.give_up_if_held().await,
+            Some(volume) if has_copy(volume) && !(is_idle && plan::is_released(volume)) => {
+                Box::pin(keeper.advance(volume)).await
+            }
+            _ if !is_idle => keeper.give_up_if_held().await,
             _ if keeper.is_paused() => Ok(()),
+            Some(volume) if !plan::is_released(volume) => keeper.leave(volume).await,
             released => match keeper.retire(released).await {
                 Ok(()) => return keeper.name,
                 failed => failed,
@@ -119,8 +134,18 @@ impl Keeper<'_> {
     async fn adopt(&mut self) -> Result<(), Error> {
         let resource = self.resource.clone();
         resource.end_promotion();
+        let files = self.files.clone();
+        self.pair = in_background(move || Ok(files.pair())).await?;
         self.minor = blocking(move || resource.minor()).await?;
         let Some(minor) = self.minor else { return Ok(()) };
+        let data = self.files.data();
+        let thaw = move || Mounted::find_copy(&data)?.map_or(Ok(()), |(_, root)| root.thaw());
+        // This fails unless a snapshot was interrupted, and may wait for held writes.
+        drop(tokio::task::spawn_blocking(thaw));
+        // The kernel reconnects by itself, so the rules have to be kept from now on.
+        if let Err(error) = (self.manager.options.reserve_copy_ports)().await {
+            self.fail(&Error::PortsNotReserved(error));
+        }
         let records = self.manager.storage.list().into_iter().map(|used| used.record);
         let users: BTreeSet<String> = records
             .filter(|record| {
@@ -139,7 +164,7 @@ impl Keeper<'_> {
         self.evict_killed_pods();
         // Only a write that begins after a call may answer it.
         self.calls.accept(&self.resource.name)?;
-        let device = self.observe().await?;
+        let (device, seen) = self.observe().await?;
         let is_old = self.latest.as_ref().is_none_or(|(_, at)| at.elapsed() >= READ_INTERVAL);
         let has_work = self.latest.as_ref().is_none_or(|(known, _)| {
             revision(cached) > revision(&known.volume)
@@ -148,7 +173,11 @@ impl Keeper<'_> {
         });
         // A held pod and a stalled copy do not wait for the pause after a failure.
         let is_urgent = !self.calls.is_empty() || (has_work && device.is_stalled);
-        if !is_urgent && (self.is_paused() || !(has_work || is_old)) {
+        let can_wait = !is_urgent && (self.is_paused() || !(has_work || is_old));
+        if let Some(chore) = self.next_chore(&seen, &device, can_wait && self.running.is_none()) {
+            self.do_chore(chore, &seen.status, &device).await;
+        }
+        if can_wait {
             return Ok(());
         }
 
@@ -157,7 +186,7 @@ impl Keeper<'_> {
         if snapshot.stored.ports[snapshot.side as usize].is_none() {
             return self.register(&snapshot).await;
         }
-        let device = self.observe().await?;
+        let (device, _) = self.observe().await?;
         if !self.calls.is_empty() {
             match answer_handler(&snapshot.stored.record, snapshot.side, &device) {
                 Answer::GoOnAfter(record) => {
@@ -171,12 +200,17 @@ impl Keeper<'_> {
         }
         match self.step(&snapshot, &device) {
             Some(step) => self.take(step, &snapshot, &device).await,
+            None if snapshot.stored.record.is_restored
+                && self.pair != snapshot.stored.record.pair =>
+            {
+                Err(Error::FormerPair)
+            }
             None if is_old => self.follow_peer(&snapshot, &device).await,
             None => Ok(()),
         }
     }
 
-    async fn observe(&mut self) -> Result<Device, Error> {
+    async fn observe(&mut self) -> Result<(Device, Observation), Error> {
         let minor = self.minor;
         let layers = self.resource.layers.clone();
         let (status, activities) = blocking(move || {
@@ -185,10 +219,11 @@ impl Keeper<'_> {
         })
         .await?;
         let has_calls = !self.calls.is_empty();
-        let seen = Observation { status, activities, has_calls, access: self.gate.access() };
+        let access = self.gate.access();
+        let seen = Observation { status, activities, has_calls, access, pair: self.pair };
         let device = self.observer.device(&seen, Instant::now());
         self.repairs.run(&self.resource, &seen, &device, self.running.is_some()).await?;
-        Ok(device)
+        Ok((device, seen))
     }
 
     /// Returns the arbiter's step, or else the request of a pod that waits on the standby.
@@ -248,19 +283,14 @@ impl Keeper<'_> {
         Ok(())
     }
 
-    /// Makes the files of a new copy, and then names its port. Files that are missing later are
-    /// lost ones, and must not claim to have the volume's data.
-    async fn register(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
-        let size = plan::image_size(&snapshot.volume)?;
-        let [a, b, c, d, e, f, g, h, ..] = sha256(&self.name);
-        let number = NonZeroU64::new(u64::from_le_bytes([a, b, c, d, e, f, g, h]));
-        let history = History::Begins(number.unwrap_or(NonZeroU64::MIN));
-        let files = self.files.clone();
-        blocking(move || files.ensure(size, history, space::check)).await?;
-        let mut stored = snapshot.stored.clone();
-        let port = link::choose_port(self.manager, self.store, &self.name)?;
-        stored.ports[snapshot.side as usize] = Some(port);
-        self.latest = Some((snapshot.write(self.manager, stored).await?, Instant::now()));
+    /// Writes a change that is not the arbiter's.
+    async fn store_record(
+        &mut self,
+        snapshot: &Snapshot,
+        stored: StoredRecord,
+    ) -> Result<(), Error> {
+        let read_at = self.latest.as_ref().map_or_else(Instant::now, |(_, at)| *at);
+        self.latest = Some((snapshot.write(self.manager, stored).await?, read_at));
         Ok(())
     }
 
@@ -274,25 +304,6 @@ impl Keeper<'_> {
         {
             self.act(Action::Disconnect, snapshot, device).await?;
         }
-        Ok(())
-    }
-
-    /// Removes the device. The files are removed only if the volume says so.
-    async fn retire(&mut self, volume: Option<&PersistentVolume>) -> Result<(), Error> {
-        self.gate.close();
-        self.calls.refuse();
-        self.minor = None;
-        let resource = self.resource.clone();
-        blocking(move || resource.remove()).await?;
-        let finalizer = copy_key(&self.manager.node.name);
-        if let Some(volume) = volume.filter(|volume| plan::has_finalizer(volume, &finalizer)) {
-            if plan::deletes_data(volume) {
-                let files = self.files.clone();
-                blocking(move || files.remove()).await?;
-            }
-            drop_finalizer(self.manager, volume, &finalizer).await?;
-        }
-        self.manager.copies.ports.lock().remove(&self.name);
         Ok(())
     }
 

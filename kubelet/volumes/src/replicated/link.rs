@@ -6,7 +6,6 @@
 use std::{
     fs, io,
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
-    ops::Range,
     path::Path,
 };
 
@@ -15,7 +14,10 @@ use aws_lc_rs::{
     hmac,
 };
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
-use kontiki_api::{Object, replicated_volumes::KEY_ANNOTATION};
+use kontiki_api::{
+    Object,
+    replicated_volumes::{KEY_ANNOTATION, PORTS},
+};
 use kontiki_client::Store;
 use kontiki_kubelet_core::state_file::write_durably;
 use kontiki_kubelet_drbd::{Endpoints, Link};
@@ -24,8 +26,6 @@ use kontiki_replication::{Side, StoredRecord};
 use super::record::{Snapshot, in_time};
 use crate::{Error, VolumeManager};
 
-/// No known service has these ports, and they are below the node ports.
-const PORTS: Range<u16> = 23700..24000;
 /// DRBD takes 63 characters at most.
 const SECRET_BYTES: usize = 24;
 
@@ -91,7 +91,7 @@ pub(super) fn choose_port(
     Ok(port)
 }
 
-/// Returns the link to the other copy, or `None` while a copy has no port.
+/// Prepares the link to the other copy. Returns `None` while a copy has no port.
 pub(super) async fn resolve(
     manager: &VolumeManager,
     snapshot: &Snapshot,
@@ -101,6 +101,7 @@ pub(super) async fn resolve(
     let ([Some(own_port), Some(peer_port)], Some(name)) = (ports, side.other().node(volume)) else {
         return Ok(None);
     };
+    (manager.options.reserve_copy_ports)().await.map_err(Error::PortsNotReserved)?;
     let unusable = |problem| Error::NoLink { node: name.to_owned(), problem };
     let node = in_time(manager.node.client.find::<Node>("", name)).await?;
     let node = node.ok_or_else(|| unusable("its Node does not exist"))?;

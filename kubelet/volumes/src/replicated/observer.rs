@@ -23,6 +23,7 @@ pub(super) struct Observation {
     pub activities: [Activity; 2],
     pub has_calls: bool,
     pub access: Access,
+    pub pair: u64,
 }
 
 pub(super) struct Observer {
@@ -79,9 +80,9 @@ impl Observer {
             "StandAlone" => Connection::StandAlone,
             _ if !status.has_peer() => Connection::Waiting,
             // Both disks can still be up to date while a resynchronisation is being agreed.
-            state => Connection::Connected(Peer {
+            _ => Connection::Connected(Peer {
                 is_primary: status.is_peer_primary,
-                is_up_to_date: status.peer_disk == "UpToDate" && state == "Connected",
+                is_up_to_date: status.peer_disk == "UpToDate" && status.is_established(),
             }),
         };
         let disk = match status.disk.as_str() {
@@ -98,6 +99,7 @@ impl Observer {
             has_waited: now - self.primary_at >= TAKEOVER_WAIT,
             hold,
             access: seen.access,
+            pair: seen.pair,
         }
     }
 
@@ -124,7 +126,7 @@ mod tests {
     fn after(seconds: u64, line: &str, activity: Activity, has_calls: bool) -> Device {
         let status = Status::parse(&format!("0: cs:{line}"), 0).unwrap();
         let activities = [Activity::default(), activity];
-        let seen = Observation { status, activities, has_calls, access: Access::InUse };
+        let seen = Observation { status, activities, has_calls, access: Access::InUse, pair: 0 };
         let start = Instant::now();
         let mut observer = Observer::new(start);
         observer.device(&seen, start);
@@ -156,14 +158,15 @@ mod tests {
             (30, true, false, true),
             (600, false, false, false),
         ] {
-            let activity = Activity { completed: 7, is_busy, has_failed };
+            let activity = Activity { completed: 7, is_busy, has_failed, bytes: 0 };
             assert_eq!(after(seconds, HELD, activity, true).is_stalled, expected, "{activity:?}");
         }
     }
 
     #[test]
     fn peer_is_up_to_date_only_in_an_established_connection() {
-        for (state, is_up_to_date) in [("Connected", true), ("WFBitMapT", false)] {
+        for (state, is_up_to_date) in [("Connected", true), ("VerifyT", true), ("WFBitMapT", false)]
+        {
             let line = format!("{state} ro:Secondary/Primary ds:UpToDate/UpToDate C r-----");
             let peer = Peer { is_primary: true, is_up_to_date };
             let device = after(0, &line, Activity::default(), false);

@@ -10,16 +10,19 @@ use std::{
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::{Object, local_volumes::PROVISIONED_BY, replicated_volumes::PROVISIONER};
+use kontiki_kubelet_drbd::device_size;
 use kontiki_replication::{Side, StoredRecord};
 use rustix::mount::MountFlags;
 use tokio::time::timeout;
 
-use super::{gate::Gate, record::Snapshot};
+use super::record::Snapshot;
 use crate::{
-    Error, VolumeManager, filesystem, in_background,
+    Error, VolumeManager, filesystem,
+    gate::Gate,
+    in_background,
     local::{self, image},
     program,
-    storage::{Ready, Source, StoragePlugin, StorageVolume},
+    storage::{ExpandError, ExpandFailure, Ready, Source, StoragePlugin, StorageVolume},
 };
 
 /// How often a pod that waits gets an Event.
@@ -57,16 +60,33 @@ impl StoragePlugin for Replicated {
         let gate = manager.copies.gate(name);
         let entered = own.unneeded.run_until_cancelled(enter(manager, &gate, pod, name)).await;
         let device = entered.flatten().ok_or(Error::PodDeleted)?;
+        // The lock keeps other pods and the last pass of a snapshot from a file system that changes.
+        let _lock = manager.local_volumes.lock(name).lock_owned().await;
         if volume.is_block() {
             return Ok(Ready { path: device, ..Ready::default() });
         }
-        let _mounting = gate.mounting.lock().await;
         let mounted = path.clone();
         if !in_background(move || filesystem::is_mount_point(&mounted)).await? {
             mount(manager, &gate, volume, &device, &path).await?;
             local::give_to_pod(manager, pod, volume, &path).await?;
         }
         Ok(Ready { path, belongs_to_pod: true, refresh_at: None })
+    }
+
+    fn expands_on_node(&self) -> bool {
+        true
+    }
+
+    async fn expand(
+        &self,
+        manager: &VolumeManager,
+        volume: &StorageVolume,
+        _: &Ready,
+        size: i64,
+    ) -> Result<(), ExpandError> {
+        // After a fail-over the volume cannot grow, and its pod has to start nevertheless.
+        let grown = grow_file_system(manager, volume, size.unsigned_abs()).await;
+        grown.map_err(|cause| ExpandError { cause, kind: ExpandFailure::InUse })
     }
 
     async fn tear_down(
@@ -77,6 +97,24 @@ impl StoragePlugin for Replicated {
         manager.copies.gate(volume.spec_name()).leave(&volume.pod_uid);
         Ok(())
     }
+}
+
+/// Follows the keepers, which grow the device.
+async fn grow_file_system(
+    manager: &VolumeManager,
+    volume: &StorageVolume,
+    size: u64,
+) -> Result<(), Error> {
+    let name = volume.spec_name();
+    let device = manager.copies.gate(name).device_of(&volume.pod_uid);
+    let device = device.ok_or_else(|| Error::NotReady { name: name.to_owned() })?;
+    if device_size(&device) < size {
+        return Err(Error::CopiesNotGrown);
+    }
+    if !volume.is_block() {
+        image::grow_file_system(&device).await?;
+    }
+    Ok(())
 }
 
 /// Waits at the gate without a limit, because a back-off would prolong the pod's downtime.

@@ -48,7 +48,7 @@ impl Snapshot {
         manager: &VolumeManager,
         record: Record,
     ) -> Result<Snapshot, Error> {
-        self.write(manager, StoredRecord { record, ..self.stored.clone() }).await
+        self.write(manager, self.stored.clone().with_record(record)).await
     }
 
     /// Replaces the record, unless the volume has changed since it was read.
@@ -74,6 +74,17 @@ impl Snapshot {
             _ => Err(Error::NoAnswer),
         }
     }
+}
+
+/// Reads a volume of which the node has no copy. Returns `None` if its record is from a backup.
+pub(super) async fn read_unless_restored(
+    manager: &VolumeManager,
+    name: &str,
+) -> Result<Option<PersistentVolume>, Error> {
+    let volume = in_time(manager.node.client.get::<PersistentVolume>("", name)).await?;
+    let generation = read_generation(manager).await?;
+    let checked = StoredRecord::read(&volume).map(|found| found.checked(generation, volume.uid()));
+    Ok(checked.is_some_and(|stored| !stored.record.is_restored).then_some(volume))
 }
 
 async fn read_generation(manager: &VolumeManager) -> Result<u64, Error> {

@@ -73,6 +73,10 @@ async fn set_up(
     let name = &volume.name;
     let known = manager.storage.get(pod.uid(), name);
     let found = match (claims::resolve(&manager.node.client, pod, volume).await, &known) {
+        // The pod's containers still have the local volume that has become a replicated one.
+        (Ok(found), Some(known)) if has_other_plugin(manager, known, &found) => {
+            known.record.volume.clone()
+        }
         (Ok(found), _) => found,
         // Without an API server, containers restart with the volumes that they had.
         (Err(error), Some(known)) if error.is_transient => known.record.volume.clone(),
@@ -109,6 +113,12 @@ async fn set_up(
     }
     let ready = call(manager, pod, plugin, added).await?;
     Ok(mounted(&found, ready))
+}
+
+fn has_other_plugin(manager: &VolumeManager, known: &Use, found: &StorageVolume) -> bool {
+    let Record { volume, ready, boot_id, .. } = &known.record;
+    let plugin = |volume: &StorageVolume| volume.plugin().map(StoragePlugin::name);
+    ready.is_some() && *boot_id == manager.options.boot_id && plugin(volume) != plugin(found)
 }
 
 fn mounted(volume: &StorageVolume, ready: Ready) -> MountedVolume {

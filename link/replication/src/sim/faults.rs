@@ -37,6 +37,8 @@ pub(super) enum Fault {
     Asked(Request),
     /// The standby or an administrator takes a request back.
     Withdrawn,
+    /// The leader puts the standby on the third machine.
+    NewStandby,
     Restore,
 }
 
@@ -62,6 +64,7 @@ fn all() -> Vec<Fault> {
         Fault::Asked(Request::Handover),
         Fault::Asked(Request::Takeover),
         Fault::Withdrawn,
+        Fault::NewStandby,
         Fault::Restore,
     ];
     of_side.into_iter().flat_map(|fault| SIDES.map(fault)).chain(others).collect()
@@ -143,6 +146,7 @@ impl World {
             }
             Fault::Asked(request) => self.wish = Some(request),
             Fault::Withdrawn => self.store.put(Record { request: None, ..self.store.record }),
+            Fault::NewStandby => self.replace_standby(),
             Fault::Restore => self.restore(),
         }
     }
@@ -151,7 +155,6 @@ impl World {
         let backup = *self.store.versions.choose(&mut self.rng).unwrap();
         let is_trusted = self.bug == Some(Bug::TrustsRestoredRecord);
         let record = if is_trusted { backup } else { backup.restored() };
-        self.trace(record);
-        self.store.put(record);
+        self.put_with_machines(record);
     }
 }

@@ -57,6 +57,8 @@ pub(super) struct Kernel {
     /// Whether the kernel has a connection or tries to get one.
     pub(super) wants_peer: bool,
     pub(super) discards: bool,
+    /// The pair for whose addresses it waits.
+    pub(super) link: u64,
     /// Whether a handshake has failed since the node last looked.
     pub(super) was_refused: bool,
     /// The connection that this side believes in.
@@ -82,6 +84,7 @@ impl Kernel {
             is_held: false,
             wants_peer: false,
             discards: false,
+            link: 0,
             was_refused: false,
             session: None,
             last_session: 0,

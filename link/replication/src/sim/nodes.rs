@@ -28,6 +28,7 @@ pub(super) struct Pod {
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) kernel: Kernel,
+    pub(super) pair: u64,
     pub(super) is_open: bool,
     pub(super) pod: Option<Pod>,
     pub(super) pod_starts_at: Ticks,
@@ -50,6 +51,7 @@ impl Node {
         kernel.wants_peer = true;
         Node {
             kernel,
+            pair: 0,
             is_open: false,
             pod: None,
             pod_starts_at: 0,
@@ -93,6 +95,7 @@ impl World {
                 (true, None) => Access::Open,
                 (false, None) => Access::Closed,
             },
+            pair: node.pair,
         }
     }
 
@@ -116,7 +119,9 @@ impl World {
             Action::Connect { discards } => {
                 kernel.wants_peer = true;
                 kernel.discards = discards;
+                kernel.link = node.pair;
             }
+            Action::Join { pair } => node.pair = pair,
             Action::Remove => *kernel = Kernel::boot(kernel.image.clone()),
             Action::Disconnect => kernel.disconnect(),
             Action::Promote => self.promote(side),
@@ -198,6 +203,7 @@ impl World {
         if self.is_link_up() {
             self.exchange();
         } else if self.nodes.iter().all(is_waiting)
+            && self.nodes[0].kernel.link == self.nodes[1].kernel.link
             && self.is_reachable()
             && !is_locked
             && !self.rng.random_bool(self.lateness)

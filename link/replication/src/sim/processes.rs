@@ -197,6 +197,9 @@ fn mislead(
         {
             record.standby = Standby::ConfirmedBy(side.other());
         }
+        Some(Bug::JoinsAfterRestore) if device.pair != record.pair && !device.is_primary => {
+            record = Record { is_restored: false, writer: side.other(), ..record };
+        }
         Some(Bug::TakesOverWhileConnected) if is_standby && record.request.is_some() => {
             device.connection = Connection::Refused;
         }

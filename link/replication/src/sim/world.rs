@@ -5,6 +5,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng};
 use super::{
     Bug, SECOND, Ticks,
     history::History,
+    machines::Machines,
     nodes::Node,
     processes::{Process, Role, Write},
 };
@@ -56,6 +57,7 @@ pub(super) struct World {
     /// Whether faults, writes to the record, actions and changes of devices are printed.
     pub(super) is_traced: bool,
     pub(super) nodes: [Node; 2],
+    pub(super) machines: Machines,
     last_number: u64,
     /// Whether the last handshake has found a split brain or two primaries.
     pub(super) has_conflict: bool,
@@ -71,6 +73,7 @@ impl World {
             standby: Standby::Ready,
             request: None,
             is_restored: false,
+            pair: 0,
         };
         let mut world = World {
             now: 0,
@@ -86,6 +89,7 @@ impl World {
             pod_starts: 0,
             is_traced: false,
             nodes: SIDES.map(|_| Node::new()),
+            machines: Machines::new(),
             last_number: 0,
             has_conflict: false,
             is_calm: false,
@@ -118,11 +122,14 @@ impl World {
                 return self.history.check(first.image.contents);
             }
         }
-        if !self.store.record.is_restored || !self.has_conflict {
+        let record = &self.store.record;
+        let has_other_pair = self.nodes.iter().any(|node| node.pair != record.pair);
+        if !record.is_restored || !(self.has_conflict || has_other_pair) {
             return Err(Violation::NotHealed);
         }
         let [first, second] = self.nodes.each_ref().map(|node| node.kernel.image.contents);
-        self.history.check(first).or(self.history.check(second))
+        let third = self.machines.spare_image(record).contents;
+        self.history.check(first).or(self.history.check(second)).or(self.history.check(third))
     }
 
     pub(super) fn tick(&mut self) -> Result<(), Violation> {

@@ -1,6 +1,6 @@
 //! Decides whether a claim without backed-up data can be rebound to its former volume.
 
-use kontiki_api::{local_volumes::NODE_LABEL, meta};
+use kontiki_api::{local_volumes::NODE_LABEL, meta, replicated_volumes::RECORD};
 use kontiki_json::{Value, json};
 
 use super::plan;
@@ -34,10 +34,12 @@ pub(super) fn rebind(
         return Err("another volume has its storage");
     }
     let is_local = meta::label(former, NODE_LABEL).is_some();
+    // Kontiki's own volumes keep their data when they change their nodes.
+    let is_movable = is_local || meta::annotation(former, RECORD).is_some();
     let mut volume = match volumes.iter().find(|live| meta::name(live) == name) {
         None if is_local => return Err("its volume was deleted"),
         None => plan::new_object(former, ""),
-        Some(live) if meta::is_deleting(live) || !is_local && location(live) != place => {
+        Some(live) if meta::is_deleting(live) || !is_movable && location(live) != place => {
             return Err("its volume was deleted");
         }
         Some(live) => live.clone(),

@@ -6,8 +6,9 @@ use anyhow::{Context, Result, bail, ensure};
 use kontiki_api::{
     Object,
     k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod},
-    local_volumes::{NODE_LABEL, volume_name},
+    local_volumes::volume_name,
     meta,
+    replicated_volumes::{RECORD, REPLICATE},
 };
 use kontiki_client::{DeleteOptions, ListOptions, ObjectKey, Patch};
 use kontiki_command::{
@@ -17,7 +18,9 @@ use kontiki_command::{
 };
 use kontiki_json::{Value, json};
 use kontiki_transfer::state::{Entry, OPT_OUT, RESTORED_FROM, SOURCE, Saved, Source};
-use kontiki_volumes::objects::{annotation, new_volume};
+use kontiki_volumes::objects::{
+    annotation, ask_for_replication, data_node, image_size, new_volume,
+};
 
 use super::{
     Restored, binding,
@@ -137,8 +140,7 @@ impl<'a> Claims<'a> {
     }
 
     fn keep_without_data(&mut self, saved: &Value, live: &Value) -> Result<String> {
-        let node =
-            self.contents.volume_of(saved).and_then(|volume| meta::label(volume, NODE_LABEL));
+        let node = self.former_node(saved);
         let is_own = |entry: &Entry| saved["spec"]["volumeName"] == entry.volume.as_str();
         // A claim that is excluded from backups has no entry, and is not expected to have data.
         let should_have_data = self.contents.claims.iter().any(is_own)
@@ -157,6 +159,12 @@ impl<'a> Claims<'a> {
         );
         self.restored.kept.push(meta::name(saved).to_owned());
         Ok("exists, and the backup has no data for it".to_owned())
+    }
+
+    /// Returns the node that had the claim's data when the backup was taken.
+    fn former_node(&self, saved: &Value) -> Option<String> {
+        let volume = PersistentVolume::read(self.contents.volume_of(saved)?).ok()?;
+        data_node(&volume).map(str::to_owned)
     }
 
     fn may_be_empty(&self, saved: &Value) -> bool {
@@ -209,21 +217,22 @@ impl<'a> Claims<'a> {
     /// Chooses the node for a claim's volume. Claims that shared a node stay together, since a pod
     /// may need several of them.
     fn choose_node<'s>(&self, storage: &'s Storage, saved: &Value) -> Result<&'s Node> {
-        let node_of = |claim: &Value| meta::label(self.contents.volume_of(claim)?, NODE_LABEL);
-        let former = node_of(saved);
-        let group =
-            self.contents.objects_of_kind(plan::CLAIM).filter(|claim| node_of(claim) == former);
+        let former = self.former_node(saved);
+        let group = self
+            .contents
+            .objects_of_kind(plan::CLAIM)
+            .filter(|claim| self.former_node(claim) == former);
         let group: Vec<&str> = group.map(meta::name).collect();
         let pods = self.contents.objects_of_kind("Pod").filter_map(|pod| Pod::read(pod).ok());
         let pods: Vec<Pod> =
             pods.filter(|pod| group.iter().any(|claim| volumes::uses(pod, claim))).collect();
-        let placed = storage.volumes.iter().filter(|volume| {
+        let placed = storage.own_volumes().filter(|volume| {
             let (namespace, claim) = volumes::claim_of(volume).unwrap_or_default();
             namespace == self.writer.namespace && group.contains(&claim) && !volume.is_deleting()
         });
         let newest = placed
             .max_by_key(|volume| volume.metadata.creation_timestamp.as_ref().map(|time| time.0));
-        let preferred = newest.map(volumes::node_of).or(former).unwrap_or_default();
+        let preferred = newest.and_then(data_node).or(former.as_deref()).unwrap_or_default();
         storage.choose(self.writer.options.node.as_deref(), preferred, &pods)
     }
 
@@ -238,12 +247,12 @@ impl<'a> Claims<'a> {
     ) -> Result<String> {
         let client = &self.writer.session.client;
         let namespace = self.writer.namespace;
-        for volume in &storage.volumes {
+        for volume in storage.own_volumes() {
             let Some(source) = volumes::source(volume, RESTORED_FROM) else { continue };
             let is_left = volumes::claim_of(volume) == Some((namespace, meta::name(saved)))
                 && volume.to_value()["spec"]["claimRef"]["uid"].is_null()
                 && !volume.is_deleting();
-            if is_left && source == *data && volumes::node_of(volume) == node.name() {
+            if is_left && source == *data && data_node(volume) == Some(node.name()) {
                 return Ok(volume.name().to_owned());
             }
             // Only a leftover volume that still waits for its data is deleted. A filled volume may
@@ -265,6 +274,19 @@ impl<'a> Claims<'a> {
         let mut volume = new_volume(&name, &claim, node, policy, &source)?;
         let annotations = volume.metadata.annotations.get_or_insert_default();
         annotations.insert(RESTORED_FROM.to_owned(), serde_json::to_string(&source)?);
+        let has_copies = |key| former.is_some_and(|former| meta::annotation(former, key).is_some());
+        if has_copies(RECORD) || has_copies(REPLICATE) {
+            if storage.can_replicate(node, image_size(&volume)) {
+                ask_for_replication(&mut volume);
+            } else {
+                Output.note(&format!(
+                    "Warning: the claim {} gets a local volume, because {} or the other nodes can \
+                     take no copy now. Run `kontiki volume replicate` for it later.",
+                    meta::name(saved),
+                    node.name()
+                ));
+            }
+        }
         client.create(&volume).await?;
         Ok(name)
     }
@@ -300,7 +322,7 @@ impl<'a> Claims<'a> {
 /// the backup.
 fn warn_of_retained_volume(storage: &Storage, saved: &Value) {
     let name = text(&saved["spec"]["volumeName"]);
-    let Some(volume) = storage.volumes.iter().find(|volume| volume.name() == name) else { return };
+    let Some(volume) = storage.own_volumes().find(|volume| volume.name() == name) else { return };
     let volume = volume.to_value();
     if volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
         && volume["status"]["phase"] != "Bound"

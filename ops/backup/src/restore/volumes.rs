@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use kontiki_api::{
     Object, PodReferences,
     k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodSpec},
-    local_volumes::NODE_LABEL,
+    replicated_volumes::room,
 };
 use kontiki_client::ListOptions;
 use kontiki_command::{output::Output, render::age, session::Session};
@@ -21,13 +21,33 @@ use kontiki_volumes::{
 pub(super) struct Storage {
     pub(super) nodes: Vec<Node>,
     pub(super) volumes: Vec<PersistentVolume>,
+    replicated: Vec<PersistentVolume>,
 }
 
 impl Storage {
     pub(super) async fn read(session: &Session) -> Result<Storage> {
         let nodes = session.client.list(&ListOptions::default()).await?.items;
-        let volumes = session.client.list(&ListOptions::default().labels(NODE_LABEL)).await?.items;
-        Ok(Storage { nodes, volumes })
+        let mut all = session.client.list::<PersistentVolume>(&ListOptions::default()).await?.items;
+        all.retain(|volume| objects::data_node(volume).is_some());
+        let (volumes, replicated) =
+            all.into_iter().partition(|volume| objects::node_of(volume).is_some());
+        Ok(Storage { nodes, volumes, replicated })
+    }
+
+    /// Returns whether this node and another one can take the copies of a volume now. The first
+    /// needs the room after the restore has used up to `size` of it.
+    pub(super) fn can_replicate(&self, first: &Node, size: u64) -> bool {
+        let takes_copy = |node: &Node| {
+            node.name() != first.name()
+                && room(node) >= Some(size)
+                && objects::check_node(node, &[]).is_ok()
+        };
+        room(first) >= Some(size.saturating_mul(2)) && self.nodes.iter().any(takes_copy)
+    }
+
+    /// Returns the local and the replicated volumes.
+    pub(super) fn own_volumes(&self) -> impl Iterator<Item = &PersistentVolume> {
+        self.volumes.iter().chain(&self.replicated)
     }
 
     pub(super) fn node(&self, name: &str) -> Option<&Node> {

@@ -1,14 +1,11 @@
 //! Which claims a backup covers, and when each was last saved.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use kontiki_api::{
-    Object,
-    local_volumes::{NODE_LABEL, READY_ANNOTATION},
-};
+use kontiki_api::{Object, local_volumes::NODE_LABEL};
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Client, Informer, ListOptions, ObjectKey, Store};
 use kontiki_transfer::state::{LAST_BACKUP, LAST_VERIFIED, OPT_OUT, PROGRESS};
-use kontiki_volumes::objects::{annotation, node_of, stored};
+use kontiki_volumes::objects::{annotation, data_node, is_made, stored};
 
 use crate::runs::ClaimStatus;
 
@@ -27,8 +24,8 @@ pub(super) fn wanted_volume(claim: &PersistentVolumeClaim) -> Option<&str> {
 pub(super) fn has_data_of(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     let bound = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
     bound.is_some_and(|bound| bound.uid == claim.metadata.uid)
-        && node_of(volume).is_some()
-        && annotation(volume, READY_ANNOTATION).is_some()
+        && data_node(volume).is_some()
+        && is_made(volume)
 }
 
 /// The backup status of claims. Every server tracks it, so that all servers report the same values.
@@ -42,7 +39,7 @@ impl Claims {
     pub(super) fn start(client: &Client, tasks: &Tasks) -> Claims {
         Claims {
             claims: Informer::start(client.clone(), ListOptions::default(), tasks),
-            volumes: Informer::start(client.clone(), local_volumes(), tasks),
+            volumes: Informer::start(client.clone(), ListOptions::default(), tasks),
         }
     }
 
@@ -53,11 +50,11 @@ impl Claims {
         all
     }
 
-    /// Counts the bound claims that have no local volume and do not opt out.
+    /// Counts the bound claims that have no local or replicated volume and do not opt out.
     pub(super) fn count_uncovered(&self) -> usize {
         let is_local = |name: &str| {
             let volume = self.volumes.get(&ObjectKey::new("", name));
-            volume.is_some_and(|volume| node_of(&volume).is_some())
+            volume.is_some_and(|volume| data_node(&volume).is_some())
         };
         let is_uncovered = |claim: &PersistentVolumeClaim| {
             let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());

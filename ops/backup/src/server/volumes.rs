@@ -117,7 +117,12 @@ async fn follow_once(worker: &Worker, began: Timestamp) -> Result<()> {
         // A state backup from before volume backups were enabled would not match the current data,
         // so a new one is taken.
         if is_inherited
-            && !worker.cx.volumes.list().is_empty()
+            && worker
+                .cx
+                .volumes
+                .list()
+                .iter()
+                .any(|volume| kontiki_volumes::objects::data_node(volume).is_some())
             && catalog::read(&worker.destination, name).await?.is_none()
         {
             name = worker.scheduler.take_now().await?.name;

@@ -17,8 +17,8 @@ pub(super) fn explain(facts: &Facts, volume: &Value) -> Option<Explanation> {
     let Copies { writer, standby, .. } = copies;
     let remedy = match copies.risk()? {
         Risk::Behind => format!(
-            "wait until it has caught up, which /proc/drbd on {standby} shows; if it does not, check \
-             that node's disk, its log, and its connection to {writer}"
+            "wait until it has caught up, or another node has taken its place; if neither happens, \
+             check the disk and the log of {standby}, and its connection to {writer}"
         ),
         Risk::Unknown => {
             "let both nodes run and reach each other, or choose a copy with `kontiki volume promote`"

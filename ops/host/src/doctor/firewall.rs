@@ -4,11 +4,13 @@ mod firewalld;
 mod ufw;
 
 use std::{
+    fs,
     path::Path,
     process::{Command, Stdio},
 };
 
 use ipnet::IpNet;
+use kontiki_api::replicated_volumes;
 use kontiki_base::programs;
 use kontiki_command::block_on;
 use kontiki_netlink::{address, link};
@@ -31,6 +33,8 @@ struct Traffic {
     /// The pod ranges, which an agent does not know until it has joined.
     pods: Vec<IpNet>,
     ports: Vec<Port>,
+    /// Whether the node has a copy of a replicated volume, and so needs their range of ports.
+    has_copies: bool,
     /// The interface with the node's address.
     uplink: Option<String>,
 }
@@ -53,6 +57,8 @@ pub(super) fn check(host: &Installation) -> Outcome {
     }
     if host.is_worker {
         traffic.ports.push((host.common.kubelet_port, "tcp"));
+        let copies = fs::read_dir(host.data_dir.join("kubelet/local-volumes/copies"));
+        traffic.has_copies = copies.is_ok_and(|all| all.flatten().any(|one| one.path().is_dir()));
         if cluster.is_none_or(|cluster| cluster.pod_network != Mode::None) {
             traffic.ports.extend(TUNNEL_PORTS);
         }
@@ -112,7 +118,7 @@ impl Traffic {
     }
 
     /// Returns a warning if required ports are closed. `remedy` receives them in the form
-    /// `6443/tcp`.
+    /// `6443/tcp` or `23700-23999/tcp`.
     fn closed_ports(
         &self,
         firewall: &str,
@@ -120,8 +126,12 @@ impl Traffic {
         remedy: impl FnOnce(&[String]) -> String,
     ) -> Option<Finding> {
         let closed = self.ports.iter().filter(|port| !is_open(**port));
-        let closed: Vec<String> =
+        let mut closed: Vec<String> =
             closed.map(|(number, protocol)| format!("{number}/{protocol}")).collect();
+        let (first, last) = replicated_volumes::PORTS.into_inner();
+        if self.has_copies && !(is_open((first, "tcp")) && is_open((last, "tcp"))) {
+            closed.push(format!("{first}-{last}/tcp"));
+        }
         let message = format!("{firewall} closes ports of the cluster: {}", closed.join(", "));
         (!closed.is_empty()).then(|| Finding::warning(message, remedy(&closed)))
     }
@@ -131,6 +141,7 @@ impl Traffic {
         Traffic {
             pods: vec!["10.42.0.0/16".parse().unwrap()],
             ports: vec![(6443, "tcp"), (8472, "udp")],
+            has_copies: false,
             uplink: Some("eth0".to_owned()),
         }
     }

@@ -75,7 +75,9 @@ pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool>
         ["kubelet", "local-volumes"] => {
             |name| matches!(name, "copies" | "snapshots" | "tmp") || is_of_volume(name, "pvc-")
         }
-        ["kubelet", "local-volumes", "copies"] => |name| is_of_volume(name, "pvc-"),
+        ["kubelet", "local-volumes", "copies"] => {
+            |name| is_of_volume(finished(name).trim_end_matches(".pair"), "pvc-")
+        }
         ["kubelet", "local-volumes", "snapshots"] => |name| is_of_volume(name, "snapcontent-"),
         ["kubelet", "local-volumes", "tmp"] => |name| is_numbered(name, "copy-"),
         // The mount point of a volume is empty.

@@ -257,13 +257,15 @@ fn replicated_volumes_need_a_node_that_can_hold_a_copy() {
         r#"
         node old
         node new {"annotations": {"kontiki.dev/replication-key": "k"}}
+        node full {"annotations": {"kontiki.dev/replication-key": "k", "kontiki.dev/replication-room": "0"}}
         class twice {"provisioner": "kontiki.dev/replicated"}
-        claim data {"storageClassName": "twice"}
+        claim data {"storageClassName": "twice", "resources": {"requests": {"storage": "1"}}}
         schedule {"claims": ["data"]}
         "#,
         &expect![[r#"
             old VolumeBinding for good: ["node(s) cannot hold a copy of a replicated volume"]
             new 97
+            full VolumeBinding for good: ["node(s) did not have enough free storage"]
             => new, data is provisioned"#]],
     );
 }

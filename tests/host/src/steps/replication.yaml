@@ -3,6 +3,9 @@ kind: StorageClass
 metadata: {name: replicated}
 provisioner: kontiki.dev/replicated
 volumeBindingMode: WaitForFirstConsumer
+allowVolumeExpansion: true
+# So the faults also meet comparisons.
+parameters: {replaceAfter: 1m, compareEvery: 3m}
 ---
 # The guests' own PostgreSQL. It has few buffers, so that it writes to its tables all the time.
 apiVersion: apps/v1

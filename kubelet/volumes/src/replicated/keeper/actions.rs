@@ -10,7 +10,7 @@ use super::{Keeper, blocking};
 use crate::{
     Error, file_access, in_background,
     local::{plan, space},
-    replicated::{processes, record::Snapshot},
+    replicated::{chores::Chore, processes, record::Snapshot},
 };
 
 /// How long an operation on the files may take before the copy counts as stalled.
@@ -22,6 +22,10 @@ pub(super) enum Outcome {
     Attached {
         minor: u32,
     },
+    Joined {
+        pair: u64,
+    },
+    Chore(Chore, Result<(), Error>),
     Failed(Error),
     /// The files of the copy cannot be used.
     Stalled(Error),
@@ -45,6 +49,12 @@ impl Keeper<'_> {
         };
         match action {
             Action::Attach => {}
+            Action::Join { pair } => {
+                let joining = on_files(self.folder(), move |files| files.set_pair(pair));
+                self.running = Some(Box::pin(async move {
+                    joining.await.map_or_else(Outcome::Stalled, |()| Outcome::Joined { pair })
+                }));
+            }
             Action::Open => self.gate.open(device_path(minor), BTreeSet::new()),
             Action::Close => self.close().await?,
             Action::Connect { discards } => {
@@ -71,13 +81,13 @@ impl Keeper<'_> {
         Ok(())
     }
 
-    /// Acts for a copy whose volume no longer exists. Nothing can let it go on alone, so it gives up
+    /// Acts for a copy that no record names any more. Nothing can let it go on alone, so it gives up
     /// as a loser does once it holds writes. Otherwise its pod could never end.
     pub(super) async fn give_up_if_held(&mut self) -> Result<(), Error> {
         self.evict_killed_pods();
         self.calls.accept(&self.resource.name)?;
         self.calls.refuse();
-        let is_held = self.observe().await?.hold.is_some();
+        let is_held = self.observe().await?.0.hold.is_some();
         let is_due = is_held && self.running.is_none() && !self.is_paused();
         if let Some(minor) = self.minor.filter(|_| is_due) {
             self.close().await?;
@@ -95,6 +105,8 @@ impl Keeper<'_> {
                 self.minor = Some(minor);
                 self.backoff.reset();
             }
+            Outcome::Joined { pair } => self.pair = pair,
+            Outcome::Chore(chore, outcome) => self.end_chore(chore, outcome),
             Outcome::Failed(error) => self.fail(&error),
             Outcome::Stalled(error) => {
                 self.observer.note_failed_test(Instant::now());
@@ -134,11 +146,11 @@ impl Keeper<'_> {
         }));
     }
 
-    fn folder(&self) -> PathBuf {
+    pub(super) fn folder(&self) -> PathBuf {
         self.manager.options.paths.copies().join(&self.name)
     }
 
-    async fn close(&mut self) -> Result<(), Error> {
+    pub(super) async fn close(&mut self) -> Result<(), Error> {
         let users = self.gate.close();
         if !users.is_empty() {
             tracing::warn!(volume = self.name, pods = ?users, "killing pods that have lost a volume");
@@ -162,7 +174,7 @@ impl Keeper<'_> {
 }
 
 /// Works on a copy's files with one thread at most, even if their disk hangs.
-async fn on_files<T: Send + 'static>(
+pub(super) async fn on_files<T: Send + 'static>(
     folder: PathBuf,
     work: impl FnOnce(&Files) -> Result<T, kontiki_kubelet_drbd::Error> + Send + 'static,
 ) -> Result<T, Error> {

@@ -43,7 +43,7 @@ impl Save<'_> {
 
     async fn choose_repository_and_upload(&self) -> Result<()> {
         let Save { worker, entry, .. } = *self;
-        let node = objects::node_of(self.volume).context("its volume has no node")?;
+        let node = objects::data_node(self.volume).context("its volume has no node")?;
         // The node is contacted first, so that attempts for a lost node leave no empty
         // repositories.
         let inspect = Task::Inspect(File::Image(entry.volume.clone()));

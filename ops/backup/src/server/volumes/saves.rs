@@ -15,7 +15,7 @@ use kontiki_transfer::{
     state::{self, Entry},
 };
 use kontiki_volumes::{
-    objects::{image_size, node_of},
+    objects::{data_node, image_size},
     progress::Publisher,
     workers,
 };
@@ -188,7 +188,7 @@ impl<'a> Saves<'a> {
     ) -> Option<Attempt> {
         let ledger = &self.worker.ledger;
         let cached = self.worker.cx.volumes.get(&ObjectKey::new("", volume));
-        let node = cached.as_deref().and_then(node_of).unwrap_or_default();
+        let node = cached.as_deref().and_then(data_node).unwrap_or_default();
         let size = cached.as_deref().map_or(0, image_size);
         let is_first = {
             let current = ledger.current()?;

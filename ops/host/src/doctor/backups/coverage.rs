@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use kontiki_api::local_volumes::{NODE_LABEL, PROVISIONED_BY, PROVISIONER};
+use kontiki_api::{
+    local_volumes::{NODE_LABEL, PROVISIONED_BY, PROVISIONER},
+    replicated_volumes::RECORD,
+};
 use kontiki_command::{object::text, render::some_of};
 use kontiki_json::Value;
 use kontiki_transfer::state::OPT_OUT;
@@ -17,7 +20,7 @@ const KINDS: [(&str, &str); 4] =
 /// The kind of storage behind a PersistentVolume.
 #[derive(Clone, Copy)]
 enum Storage {
-    /// A local volume of Kontiki, which can be backed up.
+    /// A local or replicated volume of Kontiki, which can be backed up.
     Own,
     Other(&'static str),
 }
@@ -36,8 +39,9 @@ impl Coverage {
         let metadata = &volume["metadata"];
         let spec = &volume["spec"];
         let Some(claim) = spec["claimRef"]["uid"].as_str() else { return };
-        let is_own = metadata["annotations"][PROVISIONED_BY] == PROVISIONER
+        let is_local = metadata["annotations"][PROVISIONED_BY] == PROVISIONER
             && !metadata["labels"][NODE_LABEL].is_null();
+        let is_own = is_local || !metadata["annotations"][RECORD].is_null();
         let kind = KINDS.iter().find(|(field, _)| !spec[*field].is_null());
         let kind = kind.map_or("other storage", |(_, name)| name);
         let storage = if is_own { Storage::Own } else { Storage::Other(kind) };

@@ -18,7 +18,7 @@ fn judge(traffic: &Traffic, listed: &str) -> Option<Finding> {
     traffic.closed_ports(
         "ufw",
         |port| rules().any(|rule| opens(traffic, rule, port)),
-        |ports| format!("ufw allow {}", ports.join(" && ufw allow ")),
+        |ports| format!("ufw allow {}", ports.join(" && ufw allow ").replace('-', ":")),
     )
 }
 
@@ -37,6 +37,17 @@ fn opens(traffic: &Traffic, rule: &str, (number, protocol): Port) -> bool {
 mod tests {
     use super::*;
     use crate::doctor::report::remedies;
+
+    #[test]
+    fn node_with_a_copy_needs_the_whole_range() {
+        let traffic = Traffic { has_copies: true, ..Traffic::default() };
+        for (ports, expected) in [("23700", "ufw allow 23700:23999/tcp"), ("23700:23999", "")] {
+            let listed = format!(
+                "-P INPUT DROP\n-j ufw-user-input\n-A ufw-user-input --dport {ports} -j ACCEPT"
+            );
+            assert_eq!(remedies(judge(&traffic, &listed).as_slice()), expected);
+        }
+    }
 
     #[test]
     fn closed_ports_get_their_commands() {

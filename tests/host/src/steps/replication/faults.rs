@@ -148,7 +148,7 @@ impl Fault {
         lan::set_isolated(false)?;
         lan::end_cuts()?;
         kubectl(&format!("uncordon {}", self.writer.name))?;
-        on_both(|guest| {
+        on_both(GUESTS, |guest| {
             guest.monitor("cont")?;
             guest.wait_for_boot("")?;
             let files = format!("find {COPIES} -type f -exec env {CHATTR} -i {{}} +");

@@ -19,7 +19,7 @@ use kontiki_lab::postgres::Connection;
 
 use crate::{
     cluster::Cluster,
-    guest::{GUESTS, Guest, LIMIT},
+    guest::{self, Guest, LIMIT},
 };
 
 /// This many rows show that a database works. Fewer may have been under way before.
@@ -35,7 +35,7 @@ struct State {
     /// The rows that were acknowledged, each with its guest.
     acknowledged: Vec<(u64, &'static str)>,
     /// The clients' sockets, through which their waits are ended.
-    sockets: [Option<TcpStream>; 2],
+    sockets: [Option<TcpStream>; 3],
 }
 
 fn connect(guest: Guest) -> Result<TcpStream> {
@@ -66,7 +66,7 @@ impl Ledger {
     pub(super) fn under_writes<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let is_over = &AtomicBool::new(false);
         thread::scope(|scope| {
-            let clients = [0, 1].map(|index| {
+            let clients = [0, 1, 2].map(|index| {
                 scope.spawn(move || {
                     while !is_over.load(SeqCst) {
                         // Errors are what the faults cause.
@@ -86,7 +86,7 @@ impl Ledger {
     }
 
     fn write(&self, index: usize, is_over: &AtomicBool) -> Result<()> {
-        let guest = GUESTS[index];
+        let guest = guest::ALL[index];
         let socket = connect(guest)?;
         // Without probes, a client would never learn that its guest has lost power.
         let keepalive = socket2::TcpKeepalive::new().with_time(Duration::from_secs(5));

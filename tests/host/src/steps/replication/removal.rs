@@ -34,10 +34,12 @@ fn volume_vanishes(cluster: &Cluster) -> Result<()> {
     kubectl("delete statefulset db")?;
     cluster.wait("the pod and the devices are gone, and the files are kept", || {
         ensure!(pods("app=db")?.is_empty(), "the pod exists");
-        GUESTS.iter().try_for_each(|guest| guest.expect(&format!("ls {COPIES}; {DEVICES}"), name))
+        GUESTS.iter().try_for_each(|guest| {
+            guest.expect(&format!("ls -I '*.pair' {COPIES}; {DEVICES}"), name)
+        })
     })?;
     kubectl("delete pvc data-db-0")?;
-    let clean = format!("rm -r {COPIES}/{name}; dmesg --clear");
+    let clean = format!("rm -r {COPIES}/{name}*; dmesg --clear");
     GUESTS.iter().try_for_each(|guest| guest.run(&clean).map(drop))
 }
 

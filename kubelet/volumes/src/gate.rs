@@ -1,17 +1,15 @@
-//! Which pods may use a copy, and which wait for it.
+//! Which pods may use a copy of a replicated volume, and which wait for it.
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::{collections::BTreeSet, path::PathBuf, sync::Arc};
 
 use kontiki_replication::Access;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 #[derive(Default)]
-pub(super) struct Gate {
+pub(crate) struct Gate {
     state: Mutex<State>,
     opened: Notify,
-    /// Held while a pod formats, checks or mounts the device.
-    pub(super) mounting: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -23,7 +21,22 @@ struct State {
     /// The uids of the pods that have lost the device. They never get it again.
     losers: BTreeSet<String>,
     waiting: usize,
+    /// How often the gate has been closed.
+    closings: u64,
     problem: Option<String>,
+}
+
+/// A time in which the gate stays open, so that only this node's pods change the copy.
+pub(crate) struct Tenure {
+    pub device: PathBuf,
+    gate: Arc<Gate>,
+    closings: u64,
+}
+
+impl Tenure {
+    pub(crate) fn lasts(&self) -> bool {
+        self.gate.state.lock().closings == self.closings
+    }
 }
 
 /// Counts a pod as waiting, until it is dropped.
@@ -38,7 +51,7 @@ impl Drop for Waiter<'_> {
 impl Gate {
     /// Waits until the gate is open, and returns the device. Returns `None` for a pod that has lost
     /// the device before.
-    pub(super) async fn enter(&self, uid: &str) -> Option<PathBuf> {
+    pub(crate) async fn enter(&self, uid: &str) -> Option<PathBuf> {
         self.state.lock().waiting += 1;
         let _waiter = Waiter(self);
         loop {
@@ -57,14 +70,19 @@ impl Gate {
         }
     }
 
-    pub(super) fn leave(&self, uid: &str) {
+    pub(crate) fn tenure(self: &Arc<Gate>) -> Option<Tenure> {
+        let state = self.state.lock();
+        Some(Tenure { device: state.device.clone()?, gate: self.clone(), closings: state.closings })
+    }
+
+    pub(crate) fn leave(&self, uid: &str) {
         let mut state = self.state.lock();
         state.users.remove(uid);
         state.losers.remove(uid);
     }
 
     /// Opens the gate, with the pods that passed it under an earlier kubelet.
-    pub(super) fn open(&self, device: PathBuf, users: BTreeSet<String>) {
+    pub(crate) fn open(&self, device: PathBuf, users: BTreeSet<String>) {
         let mut state = self.state.lock();
         state.device = Some(device);
         state.users.extend(users);
@@ -72,20 +90,21 @@ impl Gate {
     }
 
     /// Closes the gate, and returns the pods inside. They count until [`Gate::expel`].
-    pub(super) fn close(&self) -> BTreeSet<String> {
+    pub(crate) fn close(&self) -> BTreeSet<String> {
         let mut state = self.state.lock();
         state.device = None;
+        state.closings += 1;
         state.users.clone()
     }
 
     /// Records that all processes of the pods inside have got SIGKILL.
-    pub(super) fn expel(&self) {
+    pub(crate) fn expel(&self) {
         let mut state = self.state.lock();
         let users = std::mem::take(&mut state.users);
         state.losers.extend(users);
     }
 
-    pub(super) fn access(&self) -> Access {
+    pub(crate) fn access(&self) -> Access {
         let state = self.state.lock();
         match (&state.device, state.users.is_empty()) {
             (_, false) => Access::InUse,
@@ -94,21 +113,27 @@ impl Gate {
         }
     }
 
-    pub(super) fn has_user(&self, uid: &str) -> bool {
+    pub(crate) fn has_user(&self, uid: &str) -> bool {
         self.state.lock().users.contains(uid)
     }
 
-    pub(super) fn has_waiters(&self) -> bool {
+    /// Returns the device, if this pod may use it.
+    pub(crate) fn device_of(&self, uid: &str) -> Option<PathBuf> {
+        let state = self.state.lock();
+        state.device.clone().filter(|_| state.users.contains(uid))
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
         self.state.lock().waiting > 0
     }
 
     /// Returns the keeper's last failure, unless it has made progress since.
-    pub(super) fn problem(&self) -> Option<String> {
+    pub(crate) fn problem(&self) -> Option<String> {
         self.state.lock().problem.clone()
     }
 
     /// Returns whether the problem is another than before.
-    pub(super) fn set_problem(&self, problem: Option<String>) -> bool {
+    pub(crate) fn set_problem(&self, problem: Option<String>) -> bool {
         let mut state = self.state.lock();
         let is_new = state.problem != problem;
         state.problem = problem;
@@ -121,6 +146,18 @@ mod tests {
     use futures::{FutureExt, poll};
 
     use super::*;
+
+    #[test]
+    fn tenure_ends_at_a_closing_even_if_the_gate_opens_again() {
+        let gate = Arc::new(Gate::default());
+        assert!(gate.tenure().is_none());
+        gate.open(PathBuf::new(), BTreeSet::new());
+        let tenure = gate.tenure().unwrap();
+        assert!(tenure.lasts());
+        gate.close();
+        gate.open(PathBuf::new(), BTreeSet::new());
+        assert!(!tenure.lasts());
+    }
 
     #[tokio::test]
     async fn pod_waits_until_the_gate_opens_and_never_returns_after_a_loss() {

@@ -1,0 +1,226 @@
+//! What a copy does while the arbiter has no step for it. No acknowledged write depends on it. Pure.
+
+use std::time::Duration;
+
+use kontiki_kubelet_drbd::Status;
+use kontiki_replication::{CatchUp, Device, Disk, Side, Standby, StoredRecord};
+use tokio::time::Instant;
+
+/// The least time between two chores. It is also the interval of reports of progress.
+const PAUSE: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Chore {
+    Report(Option<CatchUp>),
+    /// Grows the copy's files, and the devices below DRBD.
+    Enlarge,
+    /// Lets DRBD use the space that both copies have.
+    Resize,
+    Compare,
+    EndComparison,
+    /// Disconnects, so that the next connection copies the blocks that differ from the writer.
+    Repair,
+}
+
+pub(super) struct Facts<'a> {
+    pub stored: &'a StoredRecord,
+    pub side: Side,
+    pub device: &'a Device,
+    pub status: &'a Status,
+    /// The bytes of the PersistentVolume, of this node's files, and of DRBD's device.
+    pub sizes: [u64; 3],
+    /// The time since the last comparison, or since the volume was made.
+    pub uncompared_for: Duration,
+}
+
+pub(super) struct Chores {
+    /// When the standby was last ready or came closer, or could not be blamed.
+    progressed_at: Instant,
+    /// The pair, and the bytes that its standby lacked at the last look.
+    last_seen: (u64, u64),
+    is_comparing: bool,
+    paused_until: Instant,
+}
+
+impl Chores {
+    pub(super) fn new(now: Instant) -> Chores {
+        Chores { progressed_at: now, last_seen: (0, 0), is_comparing: false, paused_until: now }
+    }
+
+    /// Follows the copy. Call this at each look, also if no chore could be done.
+    pub(super) fn note(&mut self, facts: &Facts<'_>, now: Instant) {
+        let Facts { stored, device, status, .. } = facts;
+        let record = &stored.record;
+        let can_send = record.is_writer(facts.side)
+            && device.disk == Disk::UpToDate
+            && device.is_primary
+            && !device.is_stalled;
+        let (pair, lacked) = self.last_seen;
+        let has_progressed = status.is_sending() && status.differing_bytes < lacked;
+        if !can_send || record.standby == Standby::Ready || has_progressed || record.pair != pair {
+            self.progressed_at = now;
+        }
+        self.last_seen = (record.pair, status.differing_bytes);
+        self.is_comparing &= status.is_established();
+    }
+
+    pub(super) fn note_comparison(&mut self) {
+        self.is_comparing = true;
+    }
+
+    /// Returns the chore to do now. One that fails is returned again after a pause.
+    pub(super) fn take(&mut self, facts: &Facts<'_>, now: Instant) -> Option<Chore> {
+        let chore = self.choose(facts, now).filter(|_| now >= self.paused_until)?;
+        self.paused_until = now + PAUSE;
+        Some(chore)
+    }
+
+    pub(super) fn note_end_of_comparison(&mut self) {
+        self.is_comparing = false;
+    }
+
+    fn choose(&self, facts: &Facts<'_>, now: Instant) -> Option<Chore> {
+        let Facts { stored, device, status, .. } = facts;
+        let record = &stored.record;
+        let is_writer = record.is_writer(facts.side);
+        let catch_up = self.catch_up(facts, now);
+        if is_writer && stored.catch_up != catch_up {
+            return Some(Chore::Report(catch_up));
+        }
+        if device.is_stalled || device.hold.is_some() || device.disk == Disk::Detached {
+            return None;
+        }
+        let is_calm = is_writer
+            && device.is_primary
+            && record.standby == Standby::Ready
+            && record.request.is_none()
+            && status.connection == "Connected";
+        let [wanted, of_files, of_device] = facts.sizes;
+        let interval = Duration::from_secs(stored.settings.compare_every_seconds.into());
+        [
+            (is_calm && self.is_comparing, Chore::EndComparison),
+            (is_calm && status.differing_bytes > 0, Chore::Repair),
+            (of_files < wanted, Chore::Enlarge),
+            (is_calm && of_device < of_files, Chore::Resize),
+            (is_calm && facts.uncompared_for >= interval, Chore::Compare),
+        ]
+        .into_iter()
+        .find_map(|(is_due, chore)| is_due.then_some(chore))
+    }
+
+    fn catch_up(&self, facts: &Facts<'_>, now: Instant) -> Option<CatchUp> {
+        let patience = Duration::from_secs(facts.stored.settings.replace_after_seconds.into());
+        if facts.stored.record.standby == Standby::Ready {
+            None
+        } else if now - self.progressed_at >= patience {
+            Some(CatchUp::Overdue)
+        } else {
+            facts.status.is_sending().then_some(CatchUp::Lacks(facts.status.differing_bytes))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_replication::{Access, Connection};
+
+    use super::*;
+
+    const ALONE: &str = "WFConnection ro:Primary/Unknown ds:UpToDate/Outdated C r-----";
+    const SENDING: &str = "SyncSource ro:Primary/Secondary ds:UpToDate/Inconsistent C r-----";
+    const IN_SYNC: &str = "Connected ro:Primary/Secondary ds:UpToDate/UpToDate C r-----";
+    const COMPARING: &str = "VerifyS ro:Primary/Secondary ds:UpToDate/UpToDate C r-----";
+
+    struct Writer {
+        chores: Chores,
+        stored: StoredRecord,
+        device: Device,
+        sizes: [u64; 3],
+        uncompared_for: Duration,
+        now: Instant,
+    }
+
+    impl Writer {
+        fn new(standby: Standby) -> Writer {
+            let now = Instant::now();
+            let mut stored = StoredRecord::new(0);
+            stored.record.standby = standby;
+            let device = Device {
+                disk: Disk::UpToDate,
+                is_stalled: false,
+                connection: Connection::Waiting,
+                is_primary: true,
+                has_waited: false,
+                hold: None,
+                access: Access::InUse,
+                pair: 0,
+            };
+            let chores = Chores::new(now);
+            Writer { chores, stored, device, sizes: [8; 3], uncompared_for: Duration::ZERO, now }
+        }
+
+        /// Returns the chore at the next look, at which so many KiB differ.
+        fn after(&mut self, seconds: u64, line: &str, differing: u64) -> Option<Chore> {
+            self.now += Duration::from_secs(seconds);
+            let status = Status::parse(&format!("0: cs:{line}\n ns:0 oos:{differing}"), 0).unwrap();
+            let facts = Facts {
+                stored: &self.stored,
+                side: Side::First,
+                device: &self.device,
+                status: &status,
+                sizes: self.sizes,
+                uncompared_for: self.uncompared_for,
+            };
+            self.chores.note(&facts, self.now);
+            self.chores.take(&facts, self.now)
+        }
+    }
+
+    #[test]
+    fn standby_is_overdue_only_without_progress_and_beside_a_working_writer() {
+        let overdue = Some(Chore::Report(Some(CatchUp::Overdue)));
+        let mut writer = Writer::new(Standby::NotReady);
+        assert_eq!(writer.after(599, ALONE, 8), None);
+        assert_eq!(writer.after(1, ALONE, 8), overdue);
+        assert_eq!(writer.after(5, SENDING, 4), Some(Chore::Report(Some(CatchUp::Lacks(4096)))));
+        assert_eq!(writer.after(600, SENDING, 4), overdue);
+
+        writer.stored.catch_up = Some(CatchUp::Overdue);
+        assert_eq!(writer.after(5, ALONE, 4), None);
+        writer.device.is_stalled = true;
+        assert_eq!(writer.after(5, ALONE, 4), Some(Chore::Report(None)));
+
+        let mut writer = Writer::new(Standby::NotReady);
+        writer.stored.record.pair = 7;
+        assert_eq!(writer.after(600, ALONE, 8), None, "a new standby has its own time");
+    }
+
+    #[test]
+    fn comparison_counts_only_if_it_ends_in_its_connection_and_differences_are_repaired() {
+        let mut writer = Writer::new(Standby::Ready);
+        assert_eq!(writer.after(5, IN_SYNC, 0), None);
+        writer.uncompared_for = Duration::from_secs(7 * 24 * 3600);
+        assert_eq!(writer.after(5, IN_SYNC, 0), Some(Chore::Compare));
+        writer.chores.note_comparison();
+        assert_eq!(writer.after(5, ALONE, 0), None);
+        assert_eq!(writer.after(5, IN_SYNC, 0), Some(Chore::Compare));
+        writer.chores.note_comparison();
+        assert_eq!(writer.after(5, COMPARING, 4), None);
+        assert_eq!(writer.after(5, IN_SYNC, 4), Some(Chore::EndComparison));
+        writer.chores.note_end_of_comparison();
+        assert_eq!(writer.after(5, IN_SYNC, 4), Some(Chore::Repair));
+    }
+
+    #[test]
+    fn device_grows_after_the_files_and_only_with_a_ready_standby() {
+        for (standby, line, sizes, expected) in [
+            (Standby::NotReady, ALONE, [16, 8, 8], Some(Chore::Enlarge)),
+            (Standby::NotReady, ALONE, [16, 16, 8], None),
+            (Standby::Ready, IN_SYNC, [16, 16, 8], Some(Chore::Resize)),
+            (Standby::Ready, IN_SYNC, [8, 16, 16], None),
+        ] {
+            let mut writer = Writer { sizes, ..Writer::new(standby) };
+            assert_eq!(writer.after(5, line, 0), expected, "{line} {sizes:?}");
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! A replicated volume is compared, repaired and grown while its database writes.
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+
+use super::{
+    COPIES, RECORD,
+    faults::{Fault, Harm, Role},
+    ledger::Ledger,
+    record_of, volume, wait_until_equal, wait_until_healed,
+};
+use crate::cluster::{Cluster, get, kubectl, text};
+
+/// The file system has not reached this block, so only the comparison can mend it.
+const UNUSED_BLOCK: u32 = 24_000;
+
+pub(in crate::steps) fn check(cluster: &Cluster) -> Result<()> {
+    let roles = Fault::new(0, wait_until_healed(cluster)?);
+    let ledger = Ledger::open(cluster, roles.writer)?;
+    ledger.under_writes(|| {
+        ledger.wait_for_rows(cluster, roles.writer)?;
+        damage_is_found(cluster, &roles)?;
+        volume_grows(cluster, &roles)?;
+        ledger.wait_for_rows(cluster, roles.writer)?;
+        roles.inflict(cluster, Harm::PowerCut(Role::Writer))?;
+        roles.inflict(cluster, Harm::PowerCut(Role::Standby))?;
+        roles.heal()?;
+        ledger.wait_for_rows(cluster, wait_until_healed(cluster)?)
+    })?;
+    let writer = wait_until_healed(cluster)?;
+    ledger.verify(cluster, writer)?;
+    wait_until_equal(cluster, writer)
+}
+
+fn damage_is_found(cluster: &Cluster, roles: &Fault) -> Result<()> {
+    roles.guest(Role::Standby).run(&format!(
+        "dd if=/dev/urandom of=$(echo {COPIES}/*/data) bs=4K seek={UNUSED_BLOCK} count=1 \
+         conv=notrunc oflag=direct"
+    ))?;
+    cluster.wait("a comparison is due", || {
+        let volume = volume()?;
+        let mut record = record_of(&volume)?;
+        record["comparedAt"] = json!(0);
+        let metadata = &volume["metadata"];
+        let patch = json!({"metadata": {
+            "resourceVersion": metadata["resourceVersion"],
+            "annotations": {RECORD: record.to_string()},
+        }});
+        kubectl(&format!("patch pv {} --type=merge -p {patch}", text(metadata, "/name")?))
+    })?;
+    cluster.wait("the difference is reported and repaired", || {
+        let events = kubectl("get events --field-selector reason=CopiesDiffer")?;
+        ensure!(events.contains("differ in 4 KiB"), "{events}");
+        roles.writer.run("dmesg | grep 'Resync done'; grep 'oos:0$' /proc/drbd")
+    })?;
+    let writer = wait_until_healed(cluster)?;
+    ensure!(writer.name == roles.writer.name, "the repair has moved the pod");
+    ensure!(record_of(&volume()?)?["comparedAt"] != 0, "the comparison is not recorded");
+    Ok(())
+}
+
+/// The metadata has to grow too for this size.
+fn volume_grows(cluster: &Cluster, roles: &Fault) -> Result<()> {
+    roles.writer.run("dmesg --clear")?;
+    let patch = json!({"spec": {"resources": {"requests": {"storage": "160Mi"}}}});
+    kubectl(&format!("patch pvc data-db-0 -p {patch}"))?;
+    cluster.wait("the claim has grown", || {
+        let claim: Value = get("namespaces/default/persistentvolumeclaims/data-db-0")?;
+        ensure!(claim["status"]["capacity"]["storage"] == "160Mi", "{}", claim["status"]);
+        Ok(())
+    })?;
+    let megabytes = roles.writer.run("df -m --output=size /dev/drbd7700 | tail -1")?;
+    ensure!(megabytes.parse::<u32>()? > 140, "the file system has {megabytes} MiB");
+    let log = roles.writer.run("dmesg")?;
+    ensure!(!log.contains("Began resync"), "the new part was copied: {log}");
+    roles.writer.expect("cat /sys/block/drbd7700/queue/discard_max_bytes", "0")
+}
