@@ -16,10 +16,11 @@ async fn guard(world: &World, kind: &str, annotations: Pairs<'_>) {
 async fn routes_take_the_restrictions_of_ingresses() {
     for kind in ["HTTPRoute", "GRPCRoute"] {
         let world = shop(&[]).await;
-        world.delete("Ingress", "shop", "shop").await;
         let listeners = json!([{"name": "http", "protocol": "HTTP", "port": 80}]);
         let spec = json!({"gatewayClassName": "kontiki", "listeners": listeners});
         world.apply(json!({"kind": "Gateway", "metadata": {"name": "edge"}, "spec": spec})).await;
+        // In this order the port stays open. Otherwise the test could meet its closing socket.
+        world.delete("Ingress", "shop", "shop").await;
         world.apply(secret("users", &[("auth", "alice:{PLAIN}secret")])).await;
         let basic = [("auth-type", "basic"), ("auth-secret", "users")];
         for (annotations, expected) in [
