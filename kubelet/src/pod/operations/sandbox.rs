@@ -127,7 +127,7 @@ pub(super) async fn tear_down(pod_context: &OperationContext) -> OperationResult
         // The removal of orphaned pods goes on with the volume, as the pod no longer has it.
         Err(Error::Volumes(error @ crate::volumes::Error::StillStaged { .. })) => {
             let message = format!(
-                "{}. No other node gets the volume until its driver succeeds, or this node reboots",
+                "{}. No other node gets the volume until its driver succeeds, or refuses after a reboot",
                 error_chain(&error)
             );
             tracing::warn!(pod = pod.log_name(), "{message}");
