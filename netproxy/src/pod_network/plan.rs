@@ -95,6 +95,9 @@ pub(super) fn plan(mode: Mode, pods: &[IpNet], local: &Local, peers: &[Peer]) ->
     }
     if !plan.tunnels.is_empty() {
         plan.routes.pods.clone_from(&local.ranges);
+        if mode == Mode::Wireguard {
+            plan.routes.own.clone_from(&local.uplink.addresses);
+        }
     }
     let overhead = overhead(mode, local, &plan);
     plan.mtu = local.uplink.mtu.map(|mtu| mtu.saturating_sub(overhead));

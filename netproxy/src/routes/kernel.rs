@@ -32,7 +32,9 @@ pub async fn apply(desired: &Routes, may_roll_back: bool) -> Result<(), Error> {
     let protocol = if may_roll_back { PROTOCOL } else { libc::RTPROT_KERNEL };
     blocking(move || {
         let routes = apply_routes(&desired);
-        routes.and(rule::change(rule_changes(&rule::list()?, &desired.pods, protocol)))
+        let own = desired.own.iter().copied().map(IpNet::from);
+        let sources = Vec::from_iter(desired.pods.iter().copied().chain(own));
+        routes.and(rule::change(rule_changes(&rule::list()?, &sources, protocol)))
     })
     .await
 }

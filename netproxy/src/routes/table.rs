@@ -77,6 +77,8 @@ pub struct Routes {
     pub hops: BTreeMap<(Table, IpNet), Hop>,
     /// The node's own pod ranges, if the pods' table has routes.
     pub pods: Vec<IpNet>,
+    /// The node's addresses, if its marked packets of replicated volumes use that table too.
+    pub own: Vec<IpAddr>,
 }
 
 impl Routes {

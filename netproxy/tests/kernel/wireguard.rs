@@ -85,7 +85,8 @@ fn packets_of_pods_and_copies_never_leave_unencrypted() {
             copy_answers(node).unwrap();
         }
 
-        let state = || shell("ip route show table all proto 107; ip -4 rule; ip -6 rule");
+        let state =
+            || shell("ip route show table all proto 107; ip -4 rule | sort; ip -6 rule | sort");
         let before = state();
         for deletion in [
             "ip route del unreachable 10.42.0.0/16",
