@@ -270,8 +270,9 @@ async fn refusal_to_unstage_counts_only_while_the_staging_is_of_this_boot_or_mou
     std::fs::write(staged.join("boot-id"), "earlier").unwrap();
     delete(&api, &only).await;
     assert!(!has_no_pods(&node), "the volume is still mounted");
-    let unmount = std::process::Command::new("umount").arg(staged.join("globalmount")).status();
-    assert!(unmount.unwrap().success());
+    let mut unmount = std::process::Command::new("umount");
+    unmount.arg("--detach-loop").arg(staged.join("globalmount"));
+    assert!(unmount.status().unwrap().success());
     node.eventually("the folders to be removed", async || has_no_pods(&node) && !staged.exists())
         .await;
     tasks.stop().await;
