@@ -12,7 +12,7 @@ pub mod container_resources;
 pub mod containers;
 pub mod context;
 pub mod eviction;
-pub(crate) mod folder;
+pub mod folder;
 pub(crate) mod host_ports;
 pub mod housekeeping;
 pub mod lease;

@@ -95,9 +95,16 @@ pub(crate) async fn report_loss(context: Arc<Context>) {
     }
 }
 
+/// Returns whether the running pods have another mount than the one that is at `well_known` now.
+pub fn is_replaced(run_dir: &Path, data_dir: &Path, well_known: &Path) -> bool {
+    let record = fs::read(record_directory(run_dir, data_dir).join(RECORD)).unwrap_or_default();
+    serde_json::from_slice::<Identity>(&record)
+        .is_ok_and(|former| !former.is_current(data_dir, well_known))
+}
+
 fn find_former(options: &Options, well_known: &Path) -> Former {
     let data_dir = &options.data_dir;
-    let record = fs::read(record_directory(options).join(RECORD));
+    let record = fs::read(record_directory(&options.run_dir, data_dir).join(RECORD));
     match record.map(|json| serde_json::from_slice::<Identity>(&json)) {
         Ok(Ok(former)) if former.is_current(data_dir, well_known) => Former::Intact,
         Ok(Ok(former)) if former.is_covered(data_dir, well_known) => Former::Covered,
@@ -106,13 +113,13 @@ fn find_former(options: &Options, well_known: &Path) -> Former {
     }
 }
 
-fn record_directory(options: &Options) -> PathBuf {
-    fencing::state_directory(&options.run_dir, &options.data_dir).with_file_name("kubelet-mount")
+fn record_directory(run_dir: &Path, data_dir: &Path) -> PathBuf {
+    fencing::state_directory(run_dir, data_dir).with_file_name("kubelet-mount")
 }
 
 /// Tells the next start which mount the running pods have. `None` says that theirs is gone.
 fn write_record(options: &Options, identity: Option<&Identity>) {
-    let directory = record_directory(options);
+    let directory = record_directory(&options.run_dir, &options.data_dir);
     let written = fs::create_dir_all(&directory).and_then(|()| {
         write_atomic(&directory.join(RECORD), serde_json::to_vec(&identity)?, 0o600)
     });
@@ -137,7 +144,8 @@ pub(crate) async fn stop_cut_off_pods(context: &Context) {
     if identity.is_some() {
         write_record(&context.options, identity.as_deref());
     } else {
-        let _ = fs::remove_file(record_directory(&context.options).join(RECORD));
+        let directory = record_directory(&context.options.run_dir, &context.options.data_dir);
+        let _ = fs::remove_file(directory.join(RECORD));
     }
 }
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use k8s_cri::v1 as cri;
 use kontiki_base::backoff::Backoff;
 use kontiki_kubelet_core::PodWorkers;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     metrics,
@@ -58,13 +58,17 @@ pub async fn resync_periodically(context: Arc<Context>) {
 }
 
 /// Until `end`, removes orphaned pods soon after a deleted pod has left a volume staged, because
-/// another node may wait for that volume.
+/// another node may wait for that volume. A driver that registers ends the pause.
 async fn retry_unstaging(context: &Context, end: Instant) {
     let mut backoff = Backoff::new(Duration::from_secs(1), RESYNC_INTERVAL);
-    while timeout_at(end, context.volumes.unstage_failed()).await.is_ok() {
+    // An attempt skips a pod whose worker has not ended yet, and so reports no new failure.
+    while context.volumes.awaits_unstaging()
+        || timeout_at(end, context.volumes.unstage_failed()).await.is_ok()
+    {
         let due = Instant::now() + backoff.next_delay();
-        sleep_until(due.min(end)).await;
-        if due >= end {
+        if timeout_at(due.min(end), context.volumes.driver_registered()).await.is_ok() {
+            backoff.reset();
+        } else if due >= end {
             return;
         }
         orphaned_pods::remove_orphaned_pods(context).await;

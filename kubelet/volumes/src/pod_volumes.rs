@@ -91,6 +91,16 @@ impl VolumeManager {
     pub async fn unstage_failed(&self) {
         self.storage.unstage_failed.notified().await;
     }
+
+    /// Returns whether a volume that its pod has given up may still be staged.
+    pub fn awaits_unstaging(&self) -> bool {
+        self.storage.list().iter().any(|used| used.is_torn_down)
+    }
+
+    /// Waits until a CSI driver has registered since the last wait.
+    pub async fn driver_registered(&self) {
+        self.csi.added.notified().await;
+    }
 }
 
 /// Returns the service account tokens in a pod's projected volumes.

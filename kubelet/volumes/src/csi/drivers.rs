@@ -10,7 +10,7 @@ use k8s_openapi::api::storage::v1::CSIDriver;
 use kontiki_base::CancellationToken;
 use kontiki_client::{Client, ObjectKey, Store};
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::{sync::Notify, time::timeout};
 
 use super::{error::Error, node_client::NodeClient, node_info::DriverNode, policy::Policy};
 
@@ -21,6 +21,7 @@ pub(crate) struct Drivers {
     registered: Mutex<BTreeMap<String, Driver>>,
     objects: Store<CSIDriver>,
     root: PathBuf,
+    pub(crate) added: Notify,
 }
 
 pub(super) struct Driver {
@@ -42,7 +43,7 @@ impl Drivers {
     /// Creates an empty registry. `objects` contains all CSIDrivers, and `root` is the path at
     /// which drivers see the kubelet's data directory.
     pub(crate) fn new(objects: Store<CSIDriver>, root: PathBuf) -> Drivers {
-        Drivers { registered: Mutex::default(), objects, root }
+        Drivers { registered: Mutex::default(), objects, root, added: Notify::new() }
     }
 
     /// The path at which drivers see the kubelet's data directory.
@@ -89,6 +90,7 @@ impl Drivers {
         if let Some(old) = self.registered.lock().insert(name.to_owned(), driver) {
             old.refresh.cancel();
         }
+        self.added.notify_one();
     }
 
     pub(super) fn remove(&self, name: &str) {
