@@ -9,6 +9,7 @@ mod files;
 mod firewall;
 mod host;
 pub(super) mod installation;
+mod kubelet_mount;
 mod members;
 mod network_managers;
 mod objects;

@@ -4,7 +4,6 @@ use std::{
     fs,
     io::{self, Read, Write},
     net::{IpAddr, Ipv4Addr, TcpStream},
-    os::unix::fs::MetadataExt,
     path::Path,
     process::{Command, Stdio},
     time::Duration,
@@ -17,7 +16,7 @@ use kontiki_netproxy::pod_network::Mode;
 use super::{
     files, firewall,
     installation::Installation,
-    network_managers,
+    kubelet_mount, network_managers,
     report::{Finding, Outcome},
 };
 use crate::preflight::{self, Problem, kernel::Kernel};
@@ -70,8 +69,7 @@ fn process(host: &Installation) -> Outcome {
 }
 
 fn all_mounts(host: &Installation) -> Outcome {
-    let of_kubelet = kubelet_mount(&host.data_dir, Path::new("/var/lib/kubelet"));
-    let of_kubelet = of_kubelet.filter(|_| host.is_worker && host.process.is_some());
+    let of_kubelet = kubelet_mount::check(host);
     if host.server.is_none() || host.state.is_none() {
         return of_kubelet.map_or(Outcome::Irrelevant, |finding| Outcome::Found(vec![finding]));
     }
@@ -79,20 +77,6 @@ fn all_mounts(host: &Installation) -> Outcome {
         Ok(findings) => Outcome::Found(findings.into_iter().chain(of_kubelet).collect()),
         Err(error) => Outcome::Skipped(format!("{error:#}")),
     }
-}
-
-/// A node that finds something else at the usual path runs its pods, but drivers look there.
-fn kubelet_mount(data_dir: &Path, well_known: &Path) -> Option<Finding> {
-    let identity = |folder: &Path| fs::metadata(folder.join("pods")).map(|it| (it.dev(), it.ino()));
-    let folder = data_dir.join("kubelet/root-dir");
-    let own = identity(&folder).ok()?;
-    let path = well_known.display();
-    (identity(well_known).ok() != Some(own)).then(|| {
-        Finding::warning(
-            format!("{path} is not a mount of {}, so CSI drivers do not work", folder.display()),
-            format!("reboot, and keep other mounts from {path}"),
-        )
-    })
 }
 
 fn mount_findings(data_dir: &Path) -> anyhow::Result<Vec<Finding>> {
@@ -318,17 +302,6 @@ fn clock(_: &Installation) -> Outcome {
 #[cfg(test)]
 mod tests {
     use super::{super::report::lines, *};
-
-    #[test]
-    fn other_folder_at_the_kubelets_path_is_named() {
-        let data = tempfile::tempdir().unwrap();
-        let folder = data.path().join("kubelet/root-dir");
-        assert!(kubelet_mount(data.path(), data.path()).is_none(), "an older node has a link");
-        fs::create_dir_all(folder.join("pods")).unwrap();
-        assert!(kubelet_mount(data.path(), &folder).is_none());
-        let found = lines(kubelet_mount(data.path(), data.path()).as_slice());
-        assert!(found.contains("CSI drivers do not work"), "{found}");
-    }
 
     #[test]
     fn an_awaited_disk_is_named() {
