@@ -1,5 +1,5 @@
 //! Objects that every cluster has: namespaces, priority classes, flow control, roles, the
-//! StorageClass of local volumes, the IngressClass of the nodes, and the API's Service.
+//! built-in StorageClasses, the IngressClass of the nodes, and the API's Service.
 //!
 //! Every server runs this at its start. Existing objects are kept, except that roles with the
 //! annotation `autoupdate` get the rules of this release.

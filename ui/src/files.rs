@@ -24,6 +24,7 @@ static FILES: &[File] = files![
     "icon.svg",
     "index.html",
     "main.js",
+    "model/copies.js",
     "model/events.js",
     "model/format.js",
     "model/health.js",

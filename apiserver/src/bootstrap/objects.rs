@@ -1,10 +1,10 @@
 //! Initial objects other than RBAC: priority classes, the ServiceCIDR, flow control, the
-//! StorageClass of local volumes and the IngressClass of the nodes.
+//! StorageClasses of local and replicated volumes, and the IngressClass of the nodes.
 
 use kontiki_access::flowcontrol::defaults;
 use kontiki_api::{
     default_class::{INGRESS_MARK, STORAGE_MARK},
-    ingress, local_volumes,
+    ingress, local_volumes, replicated_volumes,
 };
 use kontiki_json::{Value, json};
 use kontiki_resources::kinds::priority_class::SYSTEM_PRIORITY_CLASSES;
@@ -34,6 +34,7 @@ pub(super) fn all(
     all.extend(cluster_info_reader());
     if options.has_local_volumes {
         all.push(("storage.k8s.io", "storageclasses", storage_class(default_class)));
+        all.push(("storage.k8s.io", "storageclasses", replicated_class()));
     }
     if options.has_ingress {
         all.push(("networking.k8s.io", "ingressclasses", ingress_class(!has_ingress)));
@@ -118,6 +119,16 @@ fn storage_class(default_class: Option<&str>) -> Value {
     })
 }
 
+/// The class exists also where no volume can be replicated, so that a claim's Event can say why.
+fn replicated_class() -> Value {
+    json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
+        "metadata": {"name": "replicated"},
+        "provisioner": replicated_volumes::PROVISIONER, "reclaimPolicy": "Delete",
+        "volumeBindingMode": "WaitForFirstConsumer", "allowVolumeExpansion": true,
+    })
+}
+
 /// The class of Ingresses that the nodes serve. Where Ingress was in use before, it is not the default:
 /// another controller may serve Ingresses without a class.
 fn ingress_class(is_default: bool) -> Value {
@@ -159,7 +170,7 @@ mod tests {
         for (resource, objects) in [
             ("flowschemas", defaults::schemas()),
             ("prioritylevelconfigurations", defaults::levels()),
-            ("storageclasses", vec![storage_class(None)]),
+            ("storageclasses", vec![storage_class(None), replicated_class()]),
             ("ingressclasses", vec![ingress_class(true)]),
         ] {
             let row = catalogue.find(resource).expect("built in");

@@ -3,6 +3,7 @@
 
 mod conversion;
 mod failover;
+mod moves;
 mod nodes;
 mod placement;
 mod replacement;

@@ -1,6 +1,8 @@
 //! `kontiki volume move` and `kontiki volume list`. The leader does the moving, so the command can
 //! be interrupted.
 
+mod copies;
+mod move_copies;
 mod promote;
 mod replicate;
 
@@ -47,16 +49,18 @@ impl Move {
     pub async fn run(self) -> Result<()> {
         let session = self.connection.open()?;
         let client = &session.client;
-        let name = claim_name(&self.claim);
-        let claim = client.get::<PersistentVolumeClaim>(&session.namespace, name).await?;
+        let (claim, volume) = bound_volume(&session, &self.claim).await?;
         let key = ObjectKey::from_object(&claim);
         let mut owners = claim.metadata.owner_references.iter().flatten();
         ensure!(
             !owners.any(|owner| owner.kind == "Pod" && owner.controller == Some(true)),
             "claim {key} is deleted with its pod, so its volume cannot move"
         );
-        let name = claim.spec.and_then(|spec| spec.volume_name);
-        let name = name.with_context(|| format!("claim {key} has no volume yet"))?;
+        if Copies::of(&volume).is_some() {
+            let target = self.node.as_deref().filter(|_| !self.cancel);
+            return Box::pin(move_copies::run(&session, &key, volume, target, self.force)).await;
+        }
+        let name = volume.name().to_owned();
         let asked = self.ask(client, &key, &name).await?;
         // The leader refuses to cancel by taking the flag back.
         let is_refused = |current: state::Move| {
@@ -129,22 +133,21 @@ impl Move {
     }
 }
 
-/// Returns the key of the claim that an argument names, and the volume that is bound to it.
-async fn bound_volume(session: &Session, argument: &str) -> Result<(ObjectKey, PersistentVolume)> {
+/// Returns the claim that an argument names, and the volume that is bound to it.
+async fn bound_volume(
+    session: &Session,
+    argument: &str,
+) -> Result<(PersistentVolumeClaim, PersistentVolume)> {
     let client = &session.client;
-    let claim =
-        client.get::<PersistentVolumeClaim>(&session.namespace, claim_name(argument)).await?;
+    let name = argument.trim_start_matches("pvc/").trim_start_matches("persistentvolumeclaim/");
+    let claim = client.get::<PersistentVolumeClaim>(&session.namespace, name).await?;
     let key = ObjectKey::from_object(&claim);
-    let name = claim.spec.and_then(|spec| spec.volume_name);
+    let name = claim.spec.as_ref().and_then(|spec| spec.volume_name.clone());
     let name = name.with_context(|| format!("claim {key} has no volume yet"))?;
     let volume = client.get::<PersistentVolume>("", &name).await?;
     let is_bound = objects::claim_of(&volume).as_ref() == Some(&key);
     ensure!(is_bound, "claim {key} is not bound to volume {name}");
-    Ok((key, volume))
-}
-
-fn claim_name(argument: &str) -> &str {
-    argument.trim_start_matches("pvc/").trim_start_matches("persistentvolumeclaim/")
+    Ok((claim, volume))
 }
 
 #[derive(Args, Debug)]
@@ -173,7 +176,9 @@ fn row(volume: &PersistentVolume) -> Option<Vec<String>> {
         .map_or("<none>".to_owned(), |saved| render::age(saved.time, Timestamp::now()));
     let state = match stored::<Activity>(volume, PROGRESS) {
         Some(activity) => progress::line(&activity),
-        None if annotation(volume, MOVE).is_some() => "Moving".to_owned(),
+        None if annotation(volume, MOVE).is_some() || move_copies::is_under_way(volume) => {
+            "Moving".to_owned()
+        }
         None if annotation(volume, SOURCE).is_some() => "Waiting for its data".to_owned(),
         None => volume.status.clone().and_then(|status| status.phase).unwrap_or_default(),
     };

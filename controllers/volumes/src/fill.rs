@@ -189,9 +189,15 @@ impl Filler {
         let name = volume.name();
         let target = node_of(volume).unwrap_or_default();
         let inspect = Task::Inspect(File::Image(name.to_owned()));
+        let found = self.cx.nodes.run(target, inspect, report).await?;
+        ensure!(
+            !found.has_copy,
+            "node {target} has copies/{name}/data, which may be newer than the source. Move the \
+             newest copy to {name}.img there, and the rest of that folder away"
+        );
         // An existing image needs no copy, because the file gets its final name only when it is
         // complete.
-        if self.cx.nodes.run(target, inspect, report).await?.size.is_some() {
+        if found.size.is_some() {
             return Ok(0);
         }
         let size = image_size(volume);

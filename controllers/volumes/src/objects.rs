@@ -11,14 +11,14 @@ use kontiki_api::{
         READY_ANNOTATION, volume_path,
     },
     quantity::Quantity,
-    replicated_volumes::REPLICATE,
+    replicated_volumes::{COPY_PREFIX, RECORD, REPLICATE},
     selector::{NodeTerm, Selector},
     taints::{self, tolerates},
 };
 use kontiki_client::ObjectKey;
 use kontiki_command::render::some_of;
 use kontiki_json::json;
-use kontiki_replication::{Copies, StoredRecord};
+use kontiki_replication::{Copies, Move, StoredRecord};
 use kontiki_transfer::state::{SOURCE, Source};
 use serde::de::DeserializeOwned;
 
@@ -112,9 +112,22 @@ pub fn new_volume(
 }
 
 /// Makes a local volume become a replicated one as soon as it has its data.
-pub fn ask_for_replication(volume: &mut PersistentVolume) {
+pub fn ask_for_replication(volume: &mut PersistentVolume, value: &str) {
     let annotations = volume.metadata.annotations.get_or_insert_default();
-    annotations.insert(REPLICATE.to_owned(), "true".to_owned());
+    annotations.insert(REPLICATE.to_owned(), value.to_owned());
+}
+
+/// Makes a replicated volume a local one without a node. Its nodes keep their files.
+pub fn forget_copies(volume: &mut PersistentVolume) {
+    let metadata = &mut volume.metadata;
+    metadata.labels.get_or_insert_default().retain(|key, _| !key.starts_with(COPY_PREFIX));
+    let finalizers = metadata.finalizers.get_or_insert_default();
+    finalizers.retain(|finalizer| !finalizer.starts_with(COPY_PREFIX));
+    finalizers.push(FINALIZER.to_owned());
+    let annotations = metadata.annotations.get_or_insert_default();
+    annotations.retain(|key, _| key != RECORD && key != Move::ANNOTATION);
+    annotations.insert(PROVISIONED_BY.to_owned(), PROVISIONER.to_owned());
+    annotations.insert(READY_ANNOTATION.to_owned(), READY.to_owned());
 }
 
 /// Sets the label, affinity and path of a volume to those of a node.

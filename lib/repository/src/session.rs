@@ -78,7 +78,7 @@ impl<'a> Session<'a> {
         if matches!(self.access, Some(Access::Append { .. })) {
             ensure!(snapshot.is_some() && size.is_some(), "the node has saved no snapshot");
         }
-        Ok(Outcome { size, snapshot, added: self.added, lost })
+        Ok(Outcome { size, snapshot, added: self.added, lost, has_copy: false })
     }
 
     /// Serves requests until the child is done, and returns the outcome that the child reports.

@@ -7,6 +7,7 @@
 
 mod copies;
 mod device;
+mod moves;
 mod node;
 mod record;
 #[cfg(test)]
@@ -15,6 +16,10 @@ mod stored;
 
 pub use copies::{Copies, Risk};
 pub use device::{Access, Connection, Device, Disk, Hold, Peer};
+pub use moves::Move;
 pub use node::{Action, Answer, Step, answer_handler, next_step};
 pub use record::{Record, Request, Side, Standby};
 pub use stored::{CatchUp, Settings, StoredRecord};
+
+/// The value of `kontiki.dev/replicate` for a clone that was to be replicated from the start.
+pub const OF_CLONE: &str = "clone";

@@ -32,6 +32,10 @@ pub struct StoredRecord {
     pub compared_at: Option<i64>,
     #[serde(default)]
     pub settings: Settings,
+    /// The bytes of the writer's copy, if it is larger than the PersistentVolume. That is so after
+    /// the restore of a backup from before the volume grew.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grown_to: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +77,7 @@ impl StoredRecord {
             catch_up: None,
             compared_at: None,
             settings: Settings::default(),
+            grown_to: None,
         }
     }
 
@@ -96,6 +101,11 @@ impl StoredRecord {
         let catch_up =
             self.catch_up.filter(|_| is_same_standby && record.standby != Standby::Ready);
         StoredRecord { record, catch_up, ..self }
+    }
+
+    /// Returns the bytes that each copy needs, if the PersistentVolume has this capacity.
+    pub fn size(&self, capacity: u64) -> u64 {
+        capacity.max(self.grown_to.unwrap_or_default())
     }
 
     /// Returns the annotation for the next write.

@@ -108,6 +108,10 @@ pub struct Outcome {
     pub added: u64,
     /// The bytes that a restore has filled with zeros, because their backup is damaged.
     pub lost: u64,
+    /// Whether the node has `copies/NAME/data` of the inspected volume. If no record names that copy,
+    /// as after a restore, it may have the newest data.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_copy: bool,
 }
 
 /// The progress of a task, in bytes.

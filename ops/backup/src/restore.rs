@@ -7,6 +7,7 @@ mod binding;
 mod claims;
 mod contents;
 mod file;
+mod lost_copies;
 mod lost_node;
 mod plan;
 #[cfg(test)]

@@ -6,6 +6,7 @@
 
 mod copies;
 mod filter;
+mod moving_copies;
 mod plan;
 mod requests;
 mod volumes;
@@ -15,7 +16,7 @@ use std::{collections::BTreeMap, time::Duration};
 use anyhow::{Result, bail};
 use clap::Args;
 use jiff::Timestamp;
-use kontiki_api::{drain::Order, meta};
+use kontiki_api::{Object, drain::Order, meta};
 use kontiki_client::Error;
 use kontiki_command::{
     parse_duration,
@@ -52,7 +53,7 @@ pub struct Arguments {
     /// Evict pods without starting their replacements first
     #[arg(long)]
     no_surge: bool,
-    /// First move the node's local volumes to other nodes, with their pods
+    /// Also move the node's local volumes, and its copies of replicated ones, to other nodes
     #[arg(long, conflicts_with_all = ["disable_eviction", "grace_period"])]
     move_volumes: bool,
     /// Give up after this time; 0 waits without a limit
@@ -100,6 +101,9 @@ pub async fn run(arguments: Arguments) -> Result<()> {
         // An evicted pod could not run on a copy that is behind.
         copies::wait(&session, node, &mut obstacle).await?;
         drain.finish().await?;
+        if arguments.move_volumes {
+            moving_copies::move_all(&session, node, &mut obstacle).await?;
+        }
         copies::wait(&session, node, &mut obstacle).await
     };
     let outcome = timeout(limit, Box::pin(work)).await;
@@ -158,6 +162,11 @@ impl Drain<'_> {
         }
         for name in self.volumes(pods).await? {
             self.api.0.output.line(&format!("volume {name} would be moved"))?;
+        }
+        if self.arguments.move_volumes && self.arguments.waits_for_copies() {
+            for volume in copies::list(self.api.0, &self.arguments.node).await? {
+                self.api.0.output.line(&format!("the copy of {} would be moved", volume.name()))?;
+            }
         }
         let mut owners = Owners::new();
         let now = self.api.now().await?;

@@ -24,6 +24,7 @@ const BIND_CONFLICT: Reason =
 const NOT_ENOUGH_SPACE: Reason = Reason::new("node(s) did not have enough free storage");
 const HOLDS_NO_COPIES: Reason = Reason::new("node(s) cannot hold a copy of a replicated volume");
 const STALE_COPY: Reason = Reason::new("node(s) had a copy of a volume that is not current");
+const MOVING_COPY: Reason = Reason::new("node(s) had a volume that is moving to another node");
 const VOLUME_MISSING: Reason =
     Reason::new("node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)");
 
@@ -180,10 +181,13 @@ impl PodVolumes<'_> {
         if let Some(Some(_)) = unusable {
             reasons.push(NODE_CONFLICT);
         }
-        if self.bound.iter().flatten().any(|volume| volume.stale_node.as_ref() == Some(&node.name))
-        {
-            reasons.push(STALE_COPY);
-        }
+        let mut copies = self.bound.iter().flatten().filter_map(|volume| volume.copies.as_ref());
+        reasons.extend(copies.find_map(|copies| {
+            if copies.standby == node.name && !copies.is_standby_current {
+                return Some(STALE_COPY);
+            }
+            (copies.writer == node.name && copies.is_moving).then_some(MOVING_COPY)
+        }));
         let plan = self.plan(node).unwrap_or_else(|reason| {
             reasons.push(reason);
             VolumePlan::default()

@@ -21,7 +21,7 @@ use kontiki_api::{
     quantity,
     selector::{NodeTerm, Operator, Requirement, Selector},
 };
-use kontiki_replication::Copies;
+use kontiki_replication::{Copies, Move};
 
 use crate::{
     node::NodeInfo,
@@ -166,8 +166,8 @@ pub struct Volume {
     pub node_terms: Option<Vec<NodeTerm>>,
     /// The only value that the node's label `kubernetes.io/hostname` may have.
     pub hostname: Option<Arc<str>>,
-    /// The node whose copy of a replicated volume is behind.
-    pub stale_node: Option<Arc<str>>,
+    /// Its copies, if it is replicated.
+    pub copies: Option<CopyNodes>,
     /// Its driver, if it has one.
     pub csi: Option<CsiHandle>,
 }
@@ -200,7 +200,7 @@ impl Volume {
             deleting: volume.is_deleting(),
             hostname: terms.as_deref().and_then(only_hostname),
             node_terms: terms.map(|terms| terms.iter().map(NodeTerm::new).collect()),
-            stale_node: stale_node(volume).map(Arc::from),
+            copies: CopyNodes::new(volume),
             csi: spec.csi.map(|csi| CsiHandle {
                 driver: csi.driver.into(),
                 handle: csi.volume_handle.into(),
@@ -224,8 +224,25 @@ impl Volume {
     }
 }
 
-fn stale_node(volume: &PersistentVolume) -> Option<&str> {
-    Copies::of(volume).filter(|copies| copies.risk().is_some()).map(|copies| copies.standby)
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyNodes {
+    pub writer: Arc<str>,
+    pub standby: Arc<str>,
+    pub is_standby_current: bool,
+    /// Whether an administrator is moving the volume to the standby.
+    pub is_moving: bool,
+}
+
+impl CopyNodes {
+    fn new(volume: &PersistentVolume) -> Option<CopyNodes> {
+        let copies = Copies::of(volume)?;
+        Some(CopyNodes {
+            writer: copies.writer.into(),
+            standby: copies.standby.into(),
+            is_standby_current: copies.risk().is_none(),
+            is_moving: Move::awaits_handover(volume),
+        })
+    }
 }
 
 /// The host name, if every node that the terms select has it.

@@ -11,8 +11,6 @@ use serde_json::Value;
 use crate::{guest::LIMIT, process, release};
 
 pub(crate) const KUBECONFIG: &str = "admin.kubeconfig";
-/// The process and the folder of a server that runs on this machine.
-pub(crate) const SERVER_PROCESS: &str = "server";
 
 pub(crate) struct Cluster {
     pub(crate) image: PathBuf,
@@ -25,7 +23,16 @@ impl Cluster {
     /// Waits until `observe` succeeds. Polls rarely, because requests are expensive for an emulated
     /// guest.
     pub(crate) fn wait<T>(&self, what: &str, observe: impl Fn() -> Result<T>) -> Result<T> {
-        let wait = Wait::new(what, LIMIT).every(Duration::from_secs(4));
+        self.wait_every(Duration::from_secs(4), what, observe)
+    }
+
+    pub(crate) fn wait_every<T>(
+        &self,
+        interval: Duration,
+        what: &str,
+        observe: impl Fn() -> Result<T>,
+    ) -> Result<T> {
+        let wait = Wait::new(what, LIMIT).every(interval);
         loop {
             match observe() {
                 Ok(value) => {
@@ -35,6 +42,19 @@ impl Cluster {
                 Err(seen) => wait.again_blocking(seen)?,
             }
         }
+    }
+
+    /// Waits until two servers and a witness vote, and reach each other.
+    pub(crate) fn wait_for_witness(&self) -> Result<()> {
+        self.wait("two servers and a witness vote", || {
+            let status = kontiki("member status")?;
+            let has_role = |role: &str| {
+                let mut rows = status.lines().map(|line| Vec::from_iter(line.split_whitespace()));
+                rows.any(|words| words.get(2..4) == Some(&[role, "yes"]))
+            };
+            ensure!(["leader", "voter", "witness"].into_iter().all(has_role), "{status}");
+            Ok(())
+        })
     }
 
     /// Waits for this many pods with the label `app`, all ready.

@@ -84,9 +84,15 @@ impl Guest {
     /// Waits until the guest has finished booting with a boot ID other than `former`, then sets its
     /// clock.
     pub(crate) fn wait_for_boot(self, former: &str) -> Result<()> {
+        self.wait_for_shell(former)?;
+        self.run("systemctl is-system-running --wait || { systemctl --failed; false; }")?;
+        self.set_clock()
+    }
+
+    pub(crate) fn wait_for_shell(self, former_boot: &str) -> Result<()> {
         let name = self.name;
-        let wait = Wait::new(format!("{name} boots"), LIMIT).every(Duration::from_secs(3));
-        while !self.boot_id().is_ok_and(|id| id != former) {
+        let wait = Wait::new(format!("{name} boots"), LIMIT).every(Duration::from_secs(1));
+        while !self.boot_id().is_ok_and(|id| id != former_boot) {
             ensure!(
                 self.is_running(),
                 "QEMU ended: {}",
@@ -94,8 +100,7 @@ impl Guest {
             );
             wait.again_blocking(format!("see {name}.console"))?;
         }
-        self.run("systemctl is-system-running --wait || { systemctl --failed; false; }")?;
-        self.set_clock()
+        Ok(())
     }
 
     /// Sets the guest's clock, which falls behind while the guest is busy or paused.

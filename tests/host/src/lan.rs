@@ -16,7 +16,7 @@ pub(crate) const URL: &str = "http://10.99.0.1";
 
 const SET_UP: &str = "ip link set lo up
     ip link add br0 address 52:54:00:00:00:01 type bridge
-    ip address add 10.99.0.1/24 dev br0
+    for host in 1 2 3; do ip address add 10.99.0.$host/24 dev br0; done
     ip link set br0 up
     echo ready
     exec busybox httpd -f";
@@ -51,7 +51,7 @@ pub(crate) fn set_isolated(is_isolated: bool) -> Result<()> {
         .map(drop)
 }
 
-/// Keeps a guest from a server on this machine, and from its probes.
+/// Keeps a guest from the servers on this machine, and from their probes.
 pub(crate) fn cut_off(address: &str) -> Result<()> {
     let rules = format!(
         "table ip cuts {{

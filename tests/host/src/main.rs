@@ -10,6 +10,7 @@ mod image;
 mod lan;
 mod process;
 mod release;
+mod servers;
 mod steps;
 
 use std::{
@@ -24,10 +25,7 @@ use anyhow::{Context, Result};
 use clap::{Parser, builder::PossibleValuesParser};
 use kontiki_lab::progress::Progress;
 
-use crate::{
-    cluster::{Cluster, SERVER_PROCESS},
-    steps::STEPS,
-};
+use crate::{cluster::Cluster, steps::STEPS};
 
 /// Tests a release on Debian 13 in QEMU
 #[derive(Parser)]
@@ -113,6 +111,7 @@ fn remove() -> Result<()> {
     guest::ALL
         .iter()
         .map(|guest| guest.name)
-        .chain([SERVER_PROCESS, lan::PROCESS])
+        .chain(servers::MEMBERS.map(|member| member.name))
+        .chain([lan::PROCESS])
         .try_for_each(process::kill)
 }

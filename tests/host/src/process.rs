@@ -27,9 +27,18 @@ pub(crate) fn shell(script: &str) -> Result<String> {
     output(Command::new("sh").args(["-ec", script]), "")
 }
 
-/// Starts a process that may outlive this one. It writes to `NAME.log`.
+/// Starts a process that may outlive this one. It writes to `NAME.log`, and `NAME.former.log`
+/// keeps what earlier ones wrote.
 pub(crate) fn start(name: &str, command: &mut Command) -> Result<u32> {
-    let log = File::create(format!("{name}.log"))?;
+    let file = format!("{name}.log");
+    if let Ok(former) = fs::read(&file) {
+        File::options()
+            .create(true)
+            .append(true)
+            .open(format!("{name}.former.log"))?
+            .write_all(&former)?;
+    }
+    let log = File::create(file)?;
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     let pid = command.spawn().with_context(|| format!("cannot start {command:?}"))?.id();
     fs::write(format!("{name}.pid"), pid.to_string())?;

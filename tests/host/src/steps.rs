@@ -39,7 +39,10 @@ pub(crate) const STEPS: &[Step] = &[
     ("replication-upkeep", replication::upkeep::check),
     ("replication-rebuild", replication::rebuild::check),
     ("replication-data", replication::data::check),
+    ("replication-restore", replication::restore::check),
+    ("replication-moves", replication::moves::check),
     ("replication-removal", replication::removal::check),
+    ("replication-tutorial", replication::tutorial::check),
 ];
 
 /// Runs the chosen steps, or all, until one fails.

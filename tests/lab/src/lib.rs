@@ -12,7 +12,7 @@
 //! [`balancer`] is a load balancer in front of the API servers, [`busybox`] an image with a shell.
 //! [`prober`] sends requests at a steady rate and records the responses, [`view`] watches objects,
 //! [`prometheus`] scrapes a cluster, [`postgres`] is a client of a database, and [`progress`] prints
-//! the steps of a scenario.
+//! the steps of a scenario. [`tutorial`] reads the manual's tutorial.
 
 pub mod balancer;
 pub mod busybox;
@@ -28,6 +28,7 @@ pub mod prober;
 pub mod progress;
 pub mod prometheus;
 mod registry;
+pub mod tutorial;
 pub mod view;
 mod wire;
 

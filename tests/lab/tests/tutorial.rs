@@ -3,11 +3,12 @@
 use std::{collections::HashMap, fs, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context, Result, ensure};
-use kontiki_lab::cluster::{Cluster, product};
+use kontiki_lab::{
+    cluster::{Cluster, product},
+    tutorial::{self, HOSTS, PAGE, Prompt, blocks, shows},
+};
 
-const PAGE: &str = include_str!("../../../docs/start/tutorial.md");
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/tutorial");
-const HOSTS: [&str; 3] = ["one", "two", "three"];
 /// How long a command is retried until its output matches the tutorial.
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -23,29 +24,25 @@ struct Reader {
 fn the_tutorial_works_as_it_is_written() -> Result<()> {
     let cluster = Cluster::builder().named_servers(&HOSTS).build()?;
     let mut reader = Reader { cluster, exports: HashMap::new(), last_output: String::new() };
-    let mut commands = 0;
-    for block in blocks() {
+    let (without_drbd, _) = tutorial::parts();
+    for block in blocks(without_drbd) {
         if let Some((name, _)) = manifest(block) {
             fs::copy(Path::new(EXAMPLES).join(name), reader.cluster.lab().directory().join(name))?;
             continue;
         }
-        let mut lines = block.strip_prefix("console\n").context(block)?.lines().peekable();
-        while let Some((host, command)) = lines.next().and_then(prompt) {
-            let expected: Vec<&str> =
-                std::iter::from_fn(|| lines.next_if(|line| prompt(line).is_none())).collect();
+        for Prompt { host, command, expected } in tutorial::prompts(block).context(block)? {
             reader
                 .follow(host, command, &expected)
                 .with_context(|| format!("{host}# {command}"))?;
-            commands += 1;
         }
     }
-    assert_eq!(commands, PAGE.lines().filter_map(prompt).count());
+    assert!(!reader.last_output.is_empty(), "the page has no command");
     Ok(())
 }
 
 #[test]
 fn the_tutorial_shows_the_manifests_of_the_examples() -> Result<()> {
-    let shown: Vec<(&str, &str)> = blocks().filter_map(manifest).collect();
+    let shown: Vec<(&str, &str)> = blocks(PAGE).filter_map(manifest).collect();
     assert_eq!(shown.len(), fs::read_dir(EXAMPLES)?.count());
     for (name, text) in shown {
         assert_eq!(text, fs::read_to_string(Path::new(EXAMPLES).join(name))?, "{name}");
@@ -53,17 +50,9 @@ fn the_tutorial_shows_the_manifests_of_the_examples() -> Result<()> {
     Ok(())
 }
 
-fn blocks() -> impl Iterator<Item = &'static str> {
-    PAGE.split("```").skip(1).step_by(2)
-}
-
 /// Returns the name and the text of the file that a block shows.
 fn manifest(block: &str) -> Option<(&str, &str)> {
     block.strip_prefix("yaml\n# ")?.split_once('\n')
-}
-
-fn prompt(line: &str) -> Option<(&str, &str)> {
-    line.split_once("# ").filter(|(host, _)| HOSTS.contains(host))
 }
 
 impl Reader {
@@ -142,21 +131,4 @@ impl Reader {
         words.extend(self.cluster.node_flags(name)?);
         self.cluster.start(name, &words)
     }
-}
-
-/// Returns whether an output has the expected lines, in their order.
-fn shows(output: &str, expected: &[&str]) -> bool {
-    let mut lines = output.lines();
-    expected.iter().all(|pattern| lines.any(|line| fits(line, pattern)))
-}
-
-/// Returns whether a line matches a pattern word by word. `…` matches the rest of a word or, at the
-/// end of the pattern, the rest of the line.
-fn fits(line: &str, pattern: &str) -> bool {
-    let mut words = line.split_whitespace();
-    let is_same = pattern.split_whitespace().all(|wanted| {
-        let word = words.next().unwrap_or_default();
-        wanted.strip_suffix('…').map_or(word == wanted, |start| word.starts_with(start))
-    });
-    is_same && (pattern.ends_with('…') || words.next().is_none())
 }

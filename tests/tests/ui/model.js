@@ -180,4 +180,19 @@ check(
   ],
 );
 
+const { copies } = await load('model/copies');
+const holders = { 'copy.kontiki.dev/a': 'first', 'copy.kontiki.dev/b': 'second', 'copy.kontiki.dev/c': 'former' };
+check(
+  (record) => copies({ labels: holders, annotations: { 'kontiki.dev/replication': record } }),
+  [
+    [undefined, ''],
+    ['{', 'The record is damaged'],
+    ['{"writer":"second","standby":"ready"}', 'b, a'],
+    ['{"writer":"first","standby":{"confirmedBy":"second"},"catchUp":null}', 'a, b (not current)'],
+    ['{"writer":"first","standby":"notReady","catchUp":{"lacks":1048577}}', 'a, b (not current, 2 MiB to go)'],
+    ['{"writer":"first","standby":"notReady","catchUp":"overdue"}', 'a, b (not current, waits for another node)'],
+    ['{"writer":"first","standby":"notReady","isRestored":true}', 'a, b (they have not met since a restore)'],
+  ],
+);
+
 return failures;

@@ -2,6 +2,7 @@
 
 import { discover, findType } from '../api/discovery.js';
 import { pathOf } from '../api/request.js';
+import { copies } from '../model/copies.js';
 import { compare, identity } from '../model/health.js';
 import { volumeData } from '../model/objects.js';
 import { link } from '../route.js';
@@ -17,6 +18,7 @@ const VOLUME_COLUMNS = [
     value: (row) => -row.backedUp || 0,
     cell: (row) => age(row.backedUp) || 'none',
   },
+  { title: 'Copies', style: 'wraps', value: (row) => row.copies },
   { title: 'Activity', style: 'wraps', value: (row) => row.activity },
 ];
 
@@ -52,7 +54,8 @@ function types(scope) {
 function objects(scope, { parts: [type], namespace }) {
   const isVolume = type === 'PersistentVolume';
   function tableRow({ object, cells }) {
-    return { ...identity(type, object.metadata), ...(isVolume && volumeData(object.metadata)), cells };
+    const volume = isVolume && { ...volumeData(object.metadata), copies: copies(object.metadata) };
+    return { ...identity(type, object.metadata), ...volume, cells };
   }
   const table = new Table(scope, { label: 'Objects', filtered: true, empty: 'There are none.' });
   const found = scope.load(

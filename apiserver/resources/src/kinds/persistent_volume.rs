@@ -54,7 +54,9 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         {
             value::remove(csi, "controllerExpandSecretRef");
         }
-        let is_relocated = is_relocated(new.value, old.value) || is_converted(new.value, old.value);
+        let is_relocated = is_relocated(new.value, old.value)
+            || is_converted(new.value, old.value)
+            || is_recovered(new.value, old.value);
         if is_relocated && let Some(local) = value::child_mut(&mut compared, "local") {
             value::copy_field(local, &before.value["local"], "path");
         }
@@ -92,6 +94,13 @@ fn is_converted(new: &Value, old: &Value) -> bool {
     annotation(old, PROVISIONED_BY) == Some(PROVISIONER)
         && annotation(old, replicated_volumes::REPLICATE).is_some()
         && annotation(new, PROVISIONED_BY) == Some(replicated_volumes::PROVISIONER)
+}
+
+/// Returns whether an update turns a replicated volume into a local one that waits for a backup.
+fn is_recovered(new: &Value, old: &Value) -> bool {
+    annotation(old, PROVISIONED_BY) == Some(replicated_volumes::PROVISIONER)
+        && annotation(new, PROVISIONED_BY) == Some(PROVISIONER)
+        && annotation(new, SOURCE).is_some()
 }
 
 /// Returns whether an update puts a copy of a replicated volume on another node.

@@ -11,10 +11,10 @@ use kontiki_api::{
     replicated_volumes::{PROVISIONER, RECORD, REPLICATE, copy_key, room},
 };
 use kontiki_json::json;
-use kontiki_replication::{Settings, Side, StoredRecord};
+use kontiki_replication::{OF_CLONE, Settings, Side, StoredRecord};
 
 use super::{
-    nodes::{self, Wanted},
+    nodes::{self, Promised, Wanted},
     placement::NO_DIRECTORY,
     settings,
     users::pods_of,
@@ -43,7 +43,7 @@ impl Converter {
         &self,
         cache: &ClusterCache,
         volume: &PersistentVolume,
-        pair: u64,
+        context: Context<'_>,
     ) -> Result<PersistentVolume, String> {
         if !self.gate.is_open() {
             return Err("replicated volumes need cluster version 6; see kontiki upgrade".to_owned());
@@ -59,17 +59,19 @@ impl Converter {
         let pod = pods_of(cache, volume).min_by_key(|pod| pod.uid());
         let size = nodes::bytes(volume.capacity());
         // The image may be sparse, and there is no way back if its blocks cannot be reserved.
-        if room(first) < Some(size) {
+        // A new clone has no data of its own to lose, and the scheduler has found room for it.
+        let has_room = Promised::new(cache, context.now).leaves_room(first, size);
+        if !has_room && volume.annotation(REPLICATE) != Some(OF_CLONE) {
             return Err(format!("its node {name} needs as much free room as the volume is large"));
         }
         let wanted = Wanted { first, pod, owner: volume.uid(), size, replaced: None };
-        let second = nodes::choose(cache, &wanted).ok_or(nodes::NONE)?;
+        let second = nodes::choose(cache, &wanted, context.now).ok_or(nodes::NONE)?;
         let class = cache.storage_classes.get(&Key::new("", volume.class()));
         let class = class.filter(|class| class.provisioner() == PROVISIONER);
         let settings = class.map_or(Ok(Settings::default()), |class| settings::read(class))?;
 
         let mut stored = StoredRecord { settings, ..StoredRecord::new(self.generation) };
-        stored.record.pair = pair;
+        stored.record.pair = nodes::new_pair(context, 0);
         stored.is_formatted = true;
         let mut updated = volume.clone();
         updated.annotate(PROVISIONED_BY, PROVISIONER);
@@ -125,7 +127,7 @@ impl Controller for Converter {
             return Plan::nothing("it waits for its data");
         }
         let converted = match volume.annotation(READY_ANNOTATION) {
-            Some(_) => self.converted(cache, volume, nodes::new_pair(context, 0)),
+            Some(_) => self.converted(cache, volume, context),
             None => Err("its node has not made it yet".to_owned()),
         };
         let mut plan = Plan::default();
@@ -135,21 +137,18 @@ impl Controller for Converter {
                 plan.then(Action::update(volume, &updated).map(|action| action.note(note)));
             }
             Err(reason) => {
-                let message = format!(
-                    "The volume cannot be replicated: {reason}. New pods wait; to keep it local, \
-                     remove the annotation {REPLICATE} of {}",
-                    volume.name()
-                );
                 let claim = volume.claim_ref().map(|claim| claim.key());
                 if let Some(claim) = claim.and_then(|key| cache.persistent_volume_claims.get(&key))
                 {
-                    plan.notes.push(EventNote::warning(
-                        &**claim,
-                        "NotReplicated",
-                        message.as_str(),
-                    ));
+                    let message = format!(
+                        "The volume cannot be replicated: {reason}. New pods wait; to keep it \
+                         local, remove the annotation {REPLICATE} of {}",
+                        volume.name()
+                    );
+                    plan.notes.push(EventNote::warning(&**claim, "NotReplicated", message));
                 }
-                plan.notes.push(EventNote::warning(volume, "NotReplicated", message));
+                // `kontiki volume replicate` prints this message as the reason.
+                plan.notes.push(EventNote::warning(volume, "NotReplicated", reason));
                 plan.recheck(REMINDER);
             }
         }

@@ -15,6 +15,8 @@ use kontiki_json::json;
 use kontiki_replication::{Record, Request, Side, Standby, StoredRecord};
 
 use super::{
+    moves,
+    nodes::{is_cordoned, is_selected},
     replacement,
     users::{pods_of, volumes_of},
 };
@@ -103,6 +105,9 @@ impl Controller for Failover {
         }
         replace_pods(cache, volume, record, context, &mut plan);
         if plan.is_idle() {
+            plan.then(moves::next(cache, volume, context));
+        }
+        if plan.is_idle() {
             replacement::plan(cache, volume, context, &mut plan);
         }
         if plan.is_idle() {
@@ -112,8 +117,8 @@ impl Controller for Failover {
     }
 }
 
-fn condition(node: &Node) -> (bool, bool) {
-    (nodes::is_ready(node), taints::is_unreachable(node))
+fn condition(node: &Node) -> [bool; 3] {
+    [nodes::is_ready(node), taints::is_unreachable(node), is_cordoned(node)]
 }
 
 fn is_replicated(volume: &PersistentVolume) -> bool {
@@ -125,6 +130,10 @@ fn obstacle(cache: &ClusterCache, pod: &CachedPod, target: &str) -> Option<&'sta
     let owner = pods::controller_of(&pod.metadata).map(|owner| owner.kind.as_str());
     if !pod.is_deleting() && matches!(owner, None | Some("DaemonSet" | "Node")) {
         return Some("no controller would replace it on another node");
+    }
+    let node = cache.nodes.get(&Key::new("", target));
+    if !pod.is_deleting() && node.is_some_and(|node| !is_selected(pod, node)) {
+        return Some("its node selector or affinity excludes the node of the other copy");
     }
     let mut volumes = volumes_of(cache, pod);
     if pod.has_network_volume || !volumes.all(|volume| volume.is_some_and(is_replicated)) {

@@ -1,5 +1,8 @@
 //! Chooses the node of a volume's second copy.
 
+use std::collections::BTreeMap;
+
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::{
     Object,
@@ -8,7 +11,7 @@ use kontiki_api::{
     taints,
 };
 use kontiki_base::digest::sha256;
-use kontiki_replication::Side;
+use kontiki_replication::{Side, StoredRecord};
 
 use crate::{
     action::Context,
@@ -18,6 +21,8 @@ use crate::{
 
 pub(super) const NONE: &str =
     "no other node that can hold a copy is ready, is uncordoned and has room";
+/// A Node reports its room every ten seconds, and a new copy takes a moment to be made.
+const UNREPORTED_MAX: SignedDuration = SignedDuration::from_secs(30);
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// A copy that needs a node.
@@ -41,16 +46,66 @@ pub(super) fn bytes(size: Quantity) -> u64 {
     u64::try_from(size.units()).unwrap_or_default()
 }
 
-pub(super) fn takes_copy(node: &Node, size: u64) -> bool {
-    let is_cordoned = node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
-    room(node).is_some_and(|room| size <= room)
+/// Returns whether a node may get new copies, if it has room for them.
+pub(super) fn is_open(node: &Node) -> bool {
+    room(node).is_some()
         && nodes::is_ready(node)
         && !taints::is_unreachable(node)
-        && !is_cordoned
+        && !is_cordoned(node)
+}
+
+pub(super) fn is_cordoned(node: &Node) -> bool {
+    node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true))
+}
+
+/// The bytes of the new copies of each node, which it may still report as free.
+pub(super) struct Promised<'a>(BTreeMap<&'a str, u64>);
+
+impl<'a> Promised<'a> {
+    pub(super) fn new(cache: &'a ClusterCache, now: Timestamp) -> Promised<'a> {
+        let mut promised = BTreeMap::<&str, u64>::new();
+        for volume in cache.persistent_volumes.iter().map(|volume| &**volume) {
+            let Some(stored) = StoredRecord::read(volume) else { continue };
+            let is_new = paired_at(volume, stored.record.pair)
+                .is_some_and(|time| now.duration_since(time).abs() < UNREPORTED_MAX);
+            let sides = [Side::First, Side::Second].into_iter();
+            let unmade = sides.filter(|side| is_new || stored.ports[*side as usize].is_none());
+            for node in unmade.filter_map(|side| side.node(volume)) {
+                let sum = promised.entry(node).or_default();
+                *sum = sum.saturating_add(bytes(volume.capacity()));
+            }
+        }
+        Promised(promised)
+    }
+
+    pub(super) fn leaves_room(&self, node: &Node, size: u64) -> bool {
+        let promised = self.0.get(node.name()).copied().unwrap_or_default();
+        room(node).is_some_and(|room| size <= room.saturating_sub(promised))
+    }
+}
+
+fn paired_at(volume: &PersistentVolume, pair: u64) -> Option<Timestamp> {
+    match pair {
+        0 => volume.metadata().creation_timestamp.as_ref().map(|time| time.0),
+        _ => Timestamp::from_microsecond(pair.try_into().ok()?).ok(),
+    }
+}
+
+pub(super) fn takes_copy(cache: &ClusterCache, node: &Node, size: u64, now: Timestamp) -> bool {
+    is_open(node) && Promised::new(cache, now).leaves_room(node, size)
+}
+
+/// Returns whether a pod's node selector and required node affinity allow a node.
+pub(super) fn is_selected(pod: &CachedPod, node: &Node) -> bool {
+    pod.node_constraints.as_ref().is_none_or(|constraints| constraints.allow(node))
 }
 
 /// Chooses so that the volumes of a pod get the same node, also if they are planned at once.
-pub(super) fn choose<'a>(cache: &'a ClusterCache, wanted: &Wanted<'_>) -> Option<&'a Node> {
+pub(super) fn choose<'a>(
+    cache: &'a ClusterCache,
+    wanted: &Wanted<'_>,
+    now: Timestamp,
+) -> Option<&'a Node> {
     let Wanted { first, pod, owner, size, replaced } = *wanted;
     let zone = |node: &Node| node.metadata.labels.as_ref()?.get(ZONE).cloned();
     let rank = |node: &&Node| {
@@ -65,12 +120,14 @@ pub(super) fn choose<'a>(cache: &'a ClusterCache, wanted: &Wanted<'_>) -> Option
         let has_failed = labels.is_some_and(|labels| labels.contains_key(&copy_key(node.name())));
         let owner = pod.map_or(owner, |pod| pod.uid());
         let lot = sha256(format!("{owner} {}", node.name()));
-        (repels_pod, has_failed, zone(node) == zone(first), lot)
+        let is_excluded = pod.is_some_and(|pod| !is_selected(pod, node));
+        (is_excluded, repels_pod, has_failed, zone(node) == zone(first), lot)
     };
     let has_copy = |node: &Node| {
         node.name() == first.name()
             || replaced.is_some_and(|volume| Side::on_node(volume, node.name()).is_some())
     };
     let others = cache.nodes.iter().map(|node| &**node).filter(|node| !has_copy(node));
-    others.filter(|node| takes_copy(node, size)).min_by_key(rank)
+    let promised = Promised::new(cache, now);
+    others.filter(|node| is_open(node) && promised.leaves_room(node, size)).min_by_key(rank)
 }

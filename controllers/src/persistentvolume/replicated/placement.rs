@@ -1,5 +1,6 @@
 //! Chooses the node of a new volume's second copy, and creates the PersistentVolume.
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::{
     Object,
@@ -9,7 +10,7 @@ use kontiki_api::{
 use kontiki_replication::{Settings, Side, StoredRecord};
 
 use super::{
-    nodes::{self, Wanted},
+    nodes::{self, Promised, Wanted},
     settings,
 };
 use crate::{
@@ -75,7 +76,7 @@ impl Controller for Provisioner {
             }
             Change::StorageClass(_) => self.all(cache, keys),
             Change::Node(delta) => {
-                let offer = |node: &Node| (room(node), nodes::takes_copy(node, 0));
+                let offer = |node: &Node| (room(node), nodes::is_open(node));
                 if delta.old.map(offer) != delta.new.map(offer) {
                     self.all(cache, keys);
                 }
@@ -91,7 +92,7 @@ impl Controller for Provisioner {
         }
     }
 
-    fn plan(&self, cache: &ClusterCache, key: &Key, _: Context<'_>) -> Plan {
+    fn plan(&self, cache: &ClusterCache, key: &Key, context: Context<'_>) -> Plan {
         let claim = cache.persistent_volume_claims.get(key);
         let Some((claim, class)) =
             claim.and_then(|claim| Some((claim, waiting_class(cache, claim)?)))
@@ -126,7 +127,11 @@ impl Controller for Provisioner {
         if room(&**first) < Some(nodes::bytes(claim.request())) {
             return local::choose_again(claim, format!("Node {name:?} has no room for the volume"));
         }
-        let Some(second) = second_node(cache, claim, first) else {
+        // The scheduler would choose this node again, until it has counted its new copies.
+        if !Promised::new(cache, context.now).leaves_room(first, nodes::bytes(claim.request())) {
+            return failed(claim, &format!("node {name} needs its room for other new volumes"));
+        }
+        let Some(second) = second_node(cache, claim, first, context.now) else {
             return failed(claim, nodes::NONE);
         };
         local::create(claim, &self.new_volume(claim, class, [first, second], settings), PROVISIONER)
@@ -179,6 +184,7 @@ fn second_node<'a>(
     cache: &'a ClusterCache,
     claim: &PersistentVolumeClaim,
     first: &Node,
+    now: Timestamp,
 ) -> Option<&'a Node> {
     let mut pods = cache.volume_index.pods_of_claim(&Key::from_object(claim));
     let pod = pods.find_map(|key| cache.pods.get(key));
@@ -188,9 +194,9 @@ fn second_node<'a>(
     let beside = sibling.and_then(|name| cache.nodes.get(&Key::new("", name))).map(|node| &**node);
     if let Some(node) = beside {
         // On any other node, the pod's volumes could not fail over together.
-        return (room(node) >= Some(size)).then_some(node);
+        return Promised::new(cache, now).leaves_room(node, size).then_some(node);
     }
-    nodes::choose(cache, &Wanted { first, pod, owner: claim.uid(), size, replaced: None })
+    nodes::choose(cache, &Wanted { first, pod, owner: claim.uid(), size, replaced: None }, now)
 }
 
 /// Returns the other node of a replicated volume that the pod has on `first` already.

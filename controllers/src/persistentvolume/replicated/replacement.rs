@@ -9,7 +9,7 @@ use kontiki_api::{
     taints,
 };
 use kontiki_json::json;
-use kontiki_replication::{CatchUp, Copies, StoredRecord};
+use kontiki_replication::{CatchUp, Copies, Move, StoredRecord};
 
 use super::{
     nodes::{self, Wanted},
@@ -35,12 +35,12 @@ pub(super) fn plan(
     let Some(copies) = Copies::of(volume).filter(|_| !volume.is_deleting()) else { return };
     let node = |name: &str| cache.nodes.get(&Key::new("", name)).map(|node| &**node);
     // Without the writer, the standby may be all that is left.
-    let is_alive = |node: &&Node| crate::nodes::is_ready(node) && !taints::is_unreachable(node);
-    let Some(writer) = node(copies.writer).filter(is_alive) else { return };
+    let Some(writer) = node(copies.writer).filter(|node| is_alive(node)) else { return };
     let pod = pods_of(cache, volume).min_by_key(|pod| pod.uid());
     let sibling = pod.and_then(|pod| standby_of_sibling(cache, pod, volume, &copies));
     let size = nodes::bytes(volume.capacity());
-    let followed = sibling.and_then(node).filter(|node| nodes::takes_copy(node, size));
+    let followed =
+        sibling.and_then(node).filter(|node| nodes::takes_copy(cache, node, size, context.now));
     let standby = copies.standby;
     let reason = if followed.is_some() {
         "another volume of its pod has a copy there".to_owned()
@@ -57,7 +57,7 @@ pub(super) fn plan(
         return;
     };
     let wanted = Wanted { first: writer, pod, owner: volume.uid(), size, replaced: Some(volume) };
-    let Some(target) = followed.or_else(|| nodes::choose(cache, &wanted)) else {
+    let Some(target) = followed.or_else(|| nodes::choose(cache, &wanted, context.now)) else {
         let message = format!("No other node is ready and has room for a copy, and {reason}");
         plan.lasting.push(EventNote::warning(volume, "NoNodeForCopy", message));
         plan.recheck(SEARCH_INTERVAL);
@@ -66,9 +66,17 @@ pub(super) fn plan(
     let message = format!("A new copy is made on {}, because {reason}", target.name());
     let note = EventNote::warning(volume, "CopyReplaced", message);
     let pair = nodes::new_pair(context, copies.record.pair);
-    let updated = with_standby(volume, [writer, target], pair);
+    let mut updated = with_standby(volume, [writer, target], pair);
+    // What is left of an interrupted move would take the copy back.
+    if let (Some(updated), Some(Move::Standby(_))) = (&mut updated, Move::read(volume)) {
+        updated.annotate(Move::ANNOTATION, &Move::Failed(reason).encode());
+    }
     let update = updated.and_then(|updated| Action::update(volume, &updated));
     plan.then(update.map(|action| action.note(note)));
+}
+
+pub(super) fn is_alive(node: &Node) -> bool {
+    crate::nodes::is_ready(node) && !taints::is_unreachable(node)
 }
 
 /// Returns the node to which the standby has to follow, so that a pod's volumes fail over together.
@@ -89,7 +97,7 @@ fn standby_of_sibling<'a>(
 
 /// Returns the volume with its standby on the second node. The former one keeps a label and its
 /// finalizer, because it removes its files only when the new copy is ready.
-fn with_standby(
+pub(super) fn with_standby(
     volume: &PersistentVolume,
     nodes: [&Node; 2],
     pair: u64,

@@ -6,7 +6,7 @@ use kontiki_api::{
     taints::UNREACHABLE,
 };
 use kontiki_json::json;
-use kontiki_replication::{CatchUp, Record, Request, Side, Standby, StoredRecord};
+use kontiki_replication::{CatchUp, Copies, Move, Record, Request, Side, Standby, StoredRecord};
 
 use super::{Converter, Failover, Provisioner};
 use crate::{
@@ -96,6 +96,27 @@ fn volumes_of_a_pod_share_a_second_node_in_another_zone() {
 }
 
 #[test]
+fn second_copy_goes_where_the_pod_can_run_and_no_other_copy_will_take_the_room() {
+    let selector = json!({"spec": {"nodeSelector": {"topology.kubernetes.io/zone": "a"}}});
+    let small = |name| full(name).replace(r#""0""#, r#""12""#);
+    let unmade = volume("other", Side::First, Standby::NotReady);
+    for (nodes, pod, expected) in [
+        (format!("{}\n{}", holder("n2", "b"), holder("n3", "a")), selector, "n3"),
+        (format!("{}\n{}\n{unmade}", small("n2"), holder("n3", "a")), json!({}), "n3"),
+        (format!("{}\n{}", small("n2"), holder("n3", "a")), json!({}), "n2"),
+    ] {
+        let size = json!({"spec": {"resources": {"requests": {"storage": "8"}}}});
+        let mut fake = Fake::new(&format!(
+            "{CLASS}\n{}\n{nodes}\nclaim data class=twice selected=n1 {size}\npod db claims=data {pod}",
+            holder("n1", "a")
+        ));
+        fake.apply(provision(&fake, "data", true), |_| {});
+        let made = fake.cache.persistent_volumes.iter().find(|volume| volume.name() != "other");
+        assert_eq!(Side::Second.node(&**made.unwrap()), Some(expected), "{nodes}");
+    }
+}
+
+#[test]
 fn claim_that_can_get_no_volume_has_an_event_with_the_remedy() {
     let two = format!("{}\n{}", holder("n1", "a"), holder("n2", "a"));
     for (nodes, claim, is_allowed, expected) in [
@@ -146,12 +167,14 @@ fn nothing_is_written_unless_the_pod_can_follow_its_volume() {
     let plain = "claim log volume=log phase=Bound bound\nvolume log claim=log csi=d";
     let one_lost = format!("{}\nnode n2 ready", lost("n1"));
     let with_log = format!("{MEMBER},log");
+    let with_selector = format!("{MEMBER} {}", json!({"spec": {"nodeSelector": {"disk": "fast"}}}));
     for (nodes, volumes, pod, expected) in [
         ("node n1 ready\nnode n2 ready".to_owned(), ready.clone(), MEMBER, ""),
         (format!("{}\n{}", lost("n1"), lost("n2")), ready.clone(), MEMBER, ""),
         (one_lost.clone(), behind, MEMBER, ""),
         (one_lost.clone(), ready.clone(), "pod bare node=n1 claims=data", "no controller"),
         (one_lost.clone(), format!("{ready}\n{log}"), &with_log, "no current copy"),
+        (one_lost.clone(), ready.clone(), &with_selector, "its node selector or affinity"),
         (one_lost, format!("{ready}\n{plain}"), &with_log, "not replicated"),
     ] {
         let plan = fail_over(&Fake::new(&format!("{nodes}\n{volumes}\n{pod}")), 60);
@@ -229,6 +252,73 @@ fn standby_follows_the_newer_copy_of_a_sibling_once_that_is_ready() {
         let fake = Fake::new(&format!("{}\n{}\n{MEMBER},log", three_holders(), volumes.join("\n")));
         assert_eq!(!fail_over(&fake, 0).is_idle(), expected, "{standby:?} {pair}");
     }
+}
+
+/// Returns a cluster whose volume is asked to move. `n1` and `n2` are cordoned, and `n4` is full.
+fn moving(stored: &StoredRecord, wanted: &Move) -> Fake {
+    let annotation = format!(r#""annotations":{{"{}":{:?},"#, Move::ANNOTATION, wanted.encode());
+    let volume = volume_with("data", stored, "n2").replace(r#""annotations":{"#, &annotation);
+    let cordon = r#" ready {"spec":{"unschedulable":true},"#;
+    let [one, two] = ["n1", "n2"].map(|name| holder(name, "a").replace(" ready {", cordon));
+    Fake::new(&format!("{one}\n{two}\n{}\n{}\n{volume}", holder("n3", "a"), full("n4")))
+}
+
+#[test]
+fn move_replaces_the_standby_or_hands_over_and_then_ends() {
+    let mut stored = StoredRecord::new(0);
+    stored.record.standby = Standby::Ready;
+    let failed = |reason: &str| Some(Move::Failed(reason.to_owned()));
+    let [one, two, three, four] = ["n1", "n2", "n3", "n4"].map(|name| move || name.to_owned());
+    let handover = Some(Request::Handover);
+    let no_room = failed("node n4 can hold no copy, has no room, or is not ready");
+    for (wanted, standby, request, left) in [
+        (Move::Standby(three()), "n3", None, Some(Move::Standby(three()))),
+        (Move::Standby(one()), "n2", None, None),
+        (Move::Standby(four()), "n2", None, no_room),
+        (Move::Off(two()), "n3", None, None),
+        (Move::Off(three()), "n2", None, None),
+        (Move::Off(one()), "n2", handover, Some(Move::Off(one()))),
+        (Move::Writer(two()), "n2", handover, Some(Move::Writer(two()))),
+        (Move::Writer(one()), "n2", None, None),
+        (Move::Writer(three()), "n2", None, failed("node n3 has no copy any more")),
+    ] {
+        let mut fake = moving(&stored, &wanted);
+        fake.apply(fail_over(&fake, 0), |_| {});
+        let volume = &**fake.cache.persistent_volumes.get(&Key::new("", "data")).unwrap();
+        let copies = Copies::of(volume).unwrap();
+        let found = (copies.standby, copies.record.request, Move::read(volume));
+        assert_eq!(found, (standby, request, left), "{wanted:?}");
+        assert!(fail_over(&fake, 0).is_idle(), "{wanted:?}");
+    }
+}
+
+#[test]
+fn move_keeps_a_standby_that_is_behind_until_the_writer_reports_and_ends_with_the_cordon() {
+    let off = |node: &str| Move::Off(node.to_owned());
+    for (catch_up, is_kept) in [(None, true), (Some(CatchUp::Lacks(1)), false)] {
+        let fake = moving(&StoredRecord { catch_up, ..StoredRecord::new(0) }, &off("n2"));
+        assert_eq!(fail_over(&fake, 0).is_idle(), is_kept, "{catch_up:?}");
+    }
+    let mut fake = moving(&StoredRecord::new(0), &off("n1"));
+    fake.add(&holder("n1", "a"));
+    fake.apply(fail_over(&fake, 0), |_| {});
+    let volume = fake.cache.persistent_volumes.get(&Key::new("", "data")).unwrap();
+    assert_eq!(Move::read(&**volume), None);
+}
+
+#[test]
+fn interrupted_move_ends_when_the_standby_follows_a_sibling() {
+    let mut own = StoredRecord::new(0);
+    own.record = Record { standby: Standby::Ready, pair: 5, ..own.record };
+    let sibling = StoredRecord { record: Record { pair: 9, ..own.record }, ..own.clone() };
+    let mut fake = moving(&own, &Move::Standby("n2".to_owned()));
+    format!("{}\n{MEMBER},log", volume_with("log", &sibling, "n3"))
+        .lines()
+        .for_each(|line| fake.add(line));
+    fake.apply(fail_over(&fake, 0), |_| {});
+    let volume = &**fake.cache.persistent_volumes.get(&Key::new("", "data")).unwrap();
+    assert_eq!(Copies::of(volume).unwrap().standby, "n3");
+    assert!(matches!(Move::read(volume), Some(Move::Failed(_))));
 }
 
 #[test]

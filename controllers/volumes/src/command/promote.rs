@@ -42,7 +42,8 @@ impl Promote {
         let session = self.connection.open()?;
         let client = &session.client;
         let node = &self.node;
-        let (key, volume) = bound_volume(&session, &self.claim).await?;
+        let (claim, volume) = bound_volume(&session, &self.claim).await?;
+        let key = ObjectKey::from_object(&claim);
         let name = volume.name();
         let copies = Copies::of(&volume);
         let copies = copies.with_context(|| format!("claim {key} has no replicated volume"))?;

@@ -2,27 +2,25 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
-use k8s_openapi::api::core::v1::{Event, PersistentVolume, Pod};
-use kontiki_api::{
-    Object, PodReferences, local_volumes::READY_ANNOTATION, replicated_volumes::REPLICATE,
-};
+use k8s_openapi::api::core::v1::{Event, PersistentVolume};
+use kontiki_api::{Object, local_volumes::READY_ANNOTATION, replicated_volumes::REPLICATE};
 use kontiki_client::{Client, ListOptions, ObjectKey, Patch};
 use kontiki_command::{render, session::ConnectionArguments};
 use kontiki_json::{Value, json};
-use kontiki_replication::{CatchUp, Copies, StoredRecord};
+use kontiki_replication::{Copies, StoredRecord};
 use kontiki_transfer::state::{MOVE, SOURCE};
 use tokio::time::{Instant, sleep};
 
-use super::bound_volume;
+use super::{
+    bound_volume,
+    copies::{self, INTERVAL, users},
+};
 use crate::{moves::pods, objects};
 
 /// How long the leader has to choose the other node.
 const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// How long the nodes may show no progress.
-const SILENCE_MAX: Duration = Duration::from_secs(600);
-const INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Args, Debug)]
 pub struct Replicate {
@@ -40,6 +38,7 @@ impl Replicate {
         let session = self.connection.open()?;
         let client = &session.client;
         let (claim, mut volume) = bound_volume(&session, &self.claim).await?;
+        let claim = ObjectKey::from_object(&claim);
         if Copies::of(&volume).is_none() {
             check_local(&volume)?;
             pods::check_evictable(client, &users(client, &claim).await?, self.force).await?;
@@ -49,37 +48,12 @@ impl Replicate {
         let has_image =
             |stored: StoredRecord| stored.ports[stored.record.writer as usize].is_some();
         if !StoredRecord::read(&volume).is_some_and(has_image) {
-            let pods = users(client, &claim).await?;
-            pods::check_evictable(client, &pods, self.force).await?;
-            for pod in pods {
-                pods::evict(client, &pod, false).await?;
-                session.output.line(&format!("pod {} evicted", ObjectKey::from_object(&pod)))?;
-            }
+            copies::evict(&session, &users(client, &claim).await?, self.force).await?;
         }
-        let mut last_problem = None;
-        let mut deadline = Instant::now() + SILENCE_MAX;
-        loop {
-            let copies = Copies::of(&volume).context("the volume's record is gone")?;
-            let Copies { writer, standby, catch_up, .. } = copies;
-            let Some(problem) = copies.problem() else {
-                let outcome = format!("claim {claim} has copies on {writer} and {standby}");
-                return session.output.line(&outcome);
-            };
-            ensure!(
-                catch_up != Some(CatchUp::Overdue) && Instant::now() < deadline,
-                "{problem}; see the logs of {writer} and {standby}, which go on trying"
-            );
-            if last_problem.as_ref() != Some(&problem) {
-                session.output.note(&problem);
-                last_problem = Some(problem);
-                deadline = Instant::now() + SILENCE_MAX;
-            }
-            sleep(INTERVAL).await;
-            match client.get("", volume.name()).await {
-                Err(error) if error.is_transient() => {}
-                read => volume = read?,
-            }
-        }
+        let volume = copies::wait(&session, volume, |_, copies| Ok(copies.problem())).await?;
+        let nodes = Copies::of(&volume).map(|copies| [copies.writer, copies.standby]);
+        let nodes = nodes.unwrap_or_default().join(" and ");
+        session.output.line(&format!("claim {claim} has copies on {nodes}"))
     }
 }
 
@@ -95,18 +69,6 @@ fn check_local(volume: &PersistentVolume) -> Result<()> {
         "volume {name} waits for its data; run the command again when `kontiki volume list` shows it"
     );
     Ok(())
-}
-
-/// Returns the pods of a claim that are on a node, and have neither ended nor been deleted.
-async fn users(client: &Client, claim: &ObjectKey) -> Result<Vec<Pod>> {
-    let fields = "status.phase!=Succeeded,status.phase!=Failed,spec.nodeName!=";
-    let options = ListOptions::namespace(&claim.namespace).fields(fields);
-    let mut pods = client.list::<Pod>(&options).await?.items;
-    pods.retain(|pod| {
-        let claims = PodReferences::for_volumes(pod).persistent_volume_claims;
-        claims.contains(claim.name.as_str()) && !pod.is_deleting()
-    });
-    Ok(pods)
 }
 
 /// Asks the leader, and takes the request back if it refuses, because new pods wait meanwhile.
@@ -129,8 +91,8 @@ async fn convert(client: &Client, volume: &PersistentVolume) -> Result<Persisten
     let fields = format!("involvedObject.uid={},reason=NotReplicated", volume.uid());
     let events = client.list::<Event>(&ListOptions::default().fields(&fields)).await?.items;
     let newest = events.into_iter().max_by_key(|event| event.last_timestamp.clone().map(|at| at.0));
-    let message = newest.and_then(|event| event.message).unwrap_or_default();
-    let reason = message.split_once(": ").and_then(|(_, rest)| rest.split(". New pods").next());
-    let reason = reason.unwrap_or("the leader has not answered; it may be of an older release");
+    let reason = newest.and_then(|event| event.message);
+    let reason =
+        reason.as_deref().unwrap_or("the leader has not answered; it may be of an older release");
     bail!("volume {} stays local: {}", volume.name(), render::printable(reason))
 }

@@ -60,7 +60,7 @@ pub(super) async fn provision(
     let policy = class.reclaim_policy.as_deref().unwrap_or("Delete");
     let mut volume = objects::new_volume(&volume_name(claim.uid()), claim, &node, policy, &source)?;
     if is_replicated {
-        objects::ask_for_replication(&mut volume);
+        objects::ask_for_replication(&mut volume, kontiki_replication::OF_CLONE);
     }
     Ok(Write::create(&volume).send(client).await?)
 }

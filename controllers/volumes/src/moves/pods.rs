@@ -114,7 +114,7 @@ pub(super) async fn delete_waiting(client: &Client, group: &[Moving], node: &str
 
 /// Ignores the error for an object that is gone or has another UID, because such an object needs no
 /// change.
-pub(super) fn unless_gone<T>(outcome: Result<T, Error>) -> Result<(), Error> {
+pub(crate) fn unless_gone<T>(outcome: Result<T, Error>) -> Result<(), Error> {
     match outcome {
         Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
         outcome => outcome.map(drop),

@@ -11,7 +11,7 @@ use kontiki_api::{
     },
 };
 use kontiki_kubelet_core::resources::quantity;
-use kontiki_transfer::state::{self, MOVE};
+use kontiki_transfer::state::{self, MOVE, SOURCE};
 
 use crate::Error;
 
@@ -69,7 +69,10 @@ pub(crate) fn plan(
         });
     }
     check_path(volume, directory)?;
-    if is_held(volume) || observed.is_sealed {
+    // A volume that is to be replicated has to be made first.
+    let is_new =
+        !is_ready(volume) && volume.annotation(SOURCE).or(volume.annotation(MOVE)).is_none();
+    if (is_held(volume) && !is_new) || observed.is_sealed {
         return Ok(&[]);
     }
     match (is_ready(volume), observed.has_image) {
@@ -194,6 +197,7 @@ mod tests {
         let held = json!({
             "/metadata/annotations": {READY_ANNOTATION: READY, "kontiki.dev/volume-source": "{}"},
         });
+        let to_replicate = json!({"/metadata/annotations": {"kontiki.dev/replicate": "true"}});
         let sealed = Observed { has_image: false, is_used: true, is_sealed: true };
         assert!(plan(&volume(&ready), Path::new("/data"), sealed).unwrap().is_empty());
         for (changes, image, used, expected) in [
@@ -203,6 +207,7 @@ mod tests {
             (deleted(held), false, false, "[Remove]"),
             (new.clone(), false, false, "[Create, Attach, Announce]"),
             (new, true, false, "[Attach, Announce]"),
+            (to_replicate, false, false, "[Create, Attach, Announce]"),
             (ready.clone(), true, true, "[Attach, Grow]"),
             (ready.clone(), true, false, "[Grow, Detach]"),
             (ready, false, false, "is missing on this node"),

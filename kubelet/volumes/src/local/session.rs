@@ -58,11 +58,14 @@ async fn run(manager: &Arc<VolumeManager>, link: &mut Link) -> io::Result<Outcom
         in_background(move || create_folder(&folder)).await?;
     }
     match task {
-        Task::Inspect(File::Image(name)) if manager.copies.tenure(&name).is_some() => {
-            inspect(&original::data_of_copy(manager, &name)).await
-        }
         Task::Inspect(File::Image(name)) => {
-            inspect(&Box::pin(location::find(manager, &name, path)).await?).await
+            let copy = original::data_of_copy(manager, &name);
+            let has_copy = tokio::fs::try_exists(&copy).await?;
+            let image = match manager.copies.tenure(&name) {
+                Some(_) => copy,
+                None => Box::pin(location::find(manager, &name, path)).await?,
+            };
+            Ok(Outcome { has_copy, ..inspect(&image).await? })
         }
         Task::Inspect(_) => inspect(&path).await,
         Task::Remove(file) => remove(manager, &file, path).await.map(|()| Outcome::default()),

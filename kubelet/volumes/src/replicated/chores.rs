@@ -8,10 +8,17 @@ use tokio::time::Instant;
 
 /// The least time between two chores. It is also the interval of reports of progress.
 const PAUSE: Duration = Duration::from_secs(5);
+/// The kernels wait for each other without a limit, so both try this often only if they refuse.
+const REFUSALS_MAX: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Chore {
     Report(Option<CatchUp>),
+    /// Tells the standby that the writer's copy is larger than the PersistentVolume.
+    ReportSize(u64),
+    /// Gives up the standby's history. DRBD remembers only two former identifiers, so it can take
+    /// a copy that has missed more changes of them for another volume's.
+    ForgetHistory,
     /// Grows the copy's files, and the devices below DRBD.
     Enlarge,
     /// Lets DRBD use the space that both copies have.
@@ -22,13 +29,20 @@ pub(super) enum Chore {
     Repair,
 }
 
+/// The bytes that the volume should have, and those of this node's files and of DRBD's device.
+#[derive(Clone, Copy)]
+pub(super) struct Sizes {
+    pub wanted: u64,
+    pub files: u64,
+    pub device: u64,
+}
+
 pub(super) struct Facts<'a> {
     pub stored: &'a StoredRecord,
     pub side: Side,
     pub device: &'a Device,
     pub status: &'a Status,
-    /// The bytes of the PersistentVolume, of this node's files, and of DRBD's device.
-    pub sizes: [u64; 3],
+    pub sizes: Sizes,
     /// The time since the last comparison, or since the volume was made.
     pub uncompared_for: Duration,
 }
@@ -39,12 +53,29 @@ pub(super) struct Chores {
     /// The pair, and the bytes that its standby lacked at the last look.
     last_seen: (u64, u64),
     is_comparing: bool,
+    attempts: Attempts,
     paused_until: Instant,
+}
+
+/// The attempts to connect since the copy last had a peer.
+#[derive(Default)]
+struct Attempts {
+    /// The serial of the record that the last one has written.
+    serial: Option<u64>,
+    /// How often the peer has written the record between two of them, as it does before its own.
+    refusals: u32,
+    has_forgotten: bool,
 }
 
 impl Chores {
     pub(super) fn new(now: Instant) -> Chores {
-        Chores { progressed_at: now, last_seen: (0, 0), is_comparing: false, paused_until: now }
+        Chores {
+            progressed_at: now,
+            last_seen: (0, 0),
+            is_comparing: false,
+            attempts: Attempts::default(),
+            paused_until: now,
+        }
     }
 
     /// Follows the copy. Call this at each look, also if no chore could be done.
@@ -62,6 +93,21 @@ impl Chores {
         }
         self.last_seen = (record.pair, status.differing_bytes);
         self.is_comparing &= status.is_established();
+        if status.has_peer() {
+            self.attempts = Attempts::default();
+        }
+    }
+
+    /// Notes an attempt to connect, which has replaced the record with this serial.
+    pub(super) fn note_attempt(&mut self, serial: u64) {
+        let former = self.attempts.serial.replace(serial.wrapping_add(1));
+        if former.is_some_and(|own| own != serial) {
+            self.attempts.refusals = self.attempts.refusals.saturating_add(1);
+        }
+    }
+
+    pub(super) fn note_forgetting(&mut self) {
+        self.attempts.has_forgotten = true;
     }
 
     pub(super) fn note_comparison(&mut self) {
@@ -95,13 +141,23 @@ impl Chores {
             && record.standby == Standby::Ready
             && record.request.is_none()
             && status.connection == "Connected";
-        let [wanted, of_files, of_device] = facts.sizes;
+        // The writer's attempts show that its copy works, so that this one is not all that is left.
+        let is_refused = self.attempts.refusals >= REFUSALS_MAX
+            && !self.attempts.has_forgotten
+            && record.is_standby(facts.side)
+            && record.standby == Standby::NotReady
+            && record.request.is_none()
+            && stored.catch_up == Some(CatchUp::Overdue)
+            && !device.is_primary;
+        let sizes = facts.sizes;
         let interval = Duration::from_secs(stored.settings.compare_every_seconds.into());
         [
             (is_calm && self.is_comparing, Chore::EndComparison),
             (is_calm && status.differing_bytes > 0, Chore::Repair),
-            (of_files < wanted, Chore::Enlarge),
-            (is_calm && of_device < of_files, Chore::Resize),
+            (sizes.files < sizes.wanted, Chore::Enlarge),
+            (is_writer && sizes.files > sizes.wanted, Chore::ReportSize(sizes.files)),
+            (is_refused, Chore::ForgetHistory),
+            (is_calm && sizes.device < sizes.files, Chore::Resize),
             (is_calm && facts.uncompared_for >= interval, Chore::Compare),
         ]
         .into_iter()
@@ -163,12 +219,13 @@ mod tests {
         fn after(&mut self, seconds: u64, line: &str, differing: u64) -> Option<Chore> {
             self.now += Duration::from_secs(seconds);
             let status = Status::parse(&format!("0: cs:{line}\n ns:0 oos:{differing}"), 0).unwrap();
+            let [wanted, files, device] = self.sizes;
             let facts = Facts {
                 stored: &self.stored,
                 side: Side::First,
                 device: &self.device,
                 status: &status,
-                sizes: self.sizes,
+                sizes: Sizes { wanted, files, device },
                 uncompared_for: self.uncompared_for,
             };
             self.chores.note(&facts, self.now);
@@ -212,12 +269,35 @@ mod tests {
     }
 
     #[test]
+    fn overdue_standby_forgets_its_history_once_if_it_and_the_writer_try_in_vain() {
+        let waiting = "WFConnection ro:Secondary/Unknown ds:Outdated/DUnknown C r-----";
+        let receiving = "SyncTarget ro:Secondary/Primary ds:Inconsistent/UpToDate C r-----";
+        let overdue = Some(CatchUp::Overdue);
+        for (serials, line, catch_up, expected) in [
+            (&[0, 2, 4, 6][..], waiting, overdue, Some(Chore::ForgetHistory)),
+            (&[0, 2, 4], waiting, overdue, None),
+            (&[0, 1, 2, 3, 4, 5], waiting, overdue, None),
+            (&[0, 2, 4, 6], waiting, None, None),
+            (&[0, 2, 4, 6], receiving, overdue, None),
+        ] {
+            let mut copy = Writer::new(Standby::NotReady);
+            copy.stored.record.writer = Side::Second;
+            copy.stored.catch_up = catch_up;
+            copy.device.is_primary = false;
+            serials.iter().for_each(|serial| copy.chores.note_attempt(*serial));
+            assert_eq!(copy.after(5, line, 0), expected, "{serials:?} {line} {catch_up:?}");
+            copy.chores.note_forgetting();
+            assert_eq!(copy.after(5, line, 0), None);
+        }
+    }
+
+    #[test]
     fn device_grows_after_the_files_and_only_with_a_ready_standby() {
         for (standby, line, sizes, expected) in [
             (Standby::NotReady, ALONE, [16, 8, 8], Some(Chore::Enlarge)),
             (Standby::NotReady, ALONE, [16, 16, 8], None),
             (Standby::Ready, IN_SYNC, [16, 16, 8], Some(Chore::Resize)),
-            (Standby::Ready, IN_SYNC, [8, 16, 16], None),
+            (Standby::Ready, IN_SYNC, [8, 16, 16], Some(Chore::ReportSize(16))),
         ] {
             let mut writer = Writer { sizes, ..Writer::new(standby) };
             assert_eq!(writer.after(5, line, 0), expected, "{line} {sizes:?}");

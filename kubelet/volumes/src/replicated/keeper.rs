@@ -16,8 +16,8 @@ use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{ObjectKey, Store};
 use kontiki_kubelet_drbd::{Files, Layers, Link, Resource, Status, device_path, handler::Calls};
 use kontiki_replication::{
-    Action, Answer, Connection, Device, Record, Request, Side, Step, StoredRecord, answer_handler,
-    next_step,
+    Action, Answer, Connection, Device, Move, Record, Request, Side, Step, StoredRecord,
+    answer_handler, next_step,
 };
 use tokio::time::{Instant, sleep};
 
@@ -240,6 +240,7 @@ impl Keeper<'_> {
             if record.request == Some(Request::Handover)
                 && record.is_standby(snapshot.side)
                 && !self.gate.has_waiters()
+                && !Move::awaits_handover(&snapshot.volume)
             {
                 return Some(Step {
                     write: Some(Record { request: None, ..record }),

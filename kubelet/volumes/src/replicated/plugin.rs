@@ -1,6 +1,7 @@
 //! Sets a replicated volume up for a pod, once its copy on this node may be written.
 
 use std::{
+    ffi::OsString,
     fs::{self, File},
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
@@ -12,7 +13,6 @@ use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::{Object, local_volumes::PROVISIONED_BY, replicated_volumes::PROVISIONER};
 use kontiki_kubelet_drbd::device_size;
 use kontiki_replication::{Side, StoredRecord};
-use rustix::mount::MountFlags;
 use tokio::time::timeout;
 
 use super::record::Snapshot;
@@ -147,11 +147,16 @@ async fn mount(
     } else {
         image::check(device, &["-p"]).await?;
     }
-    let source = device.to_owned();
+    tokio::fs::create_dir_all(path).await?;
+    let spec = volume.persistent_volume().and_then(|found| found.spec.as_ref());
+    let own = spec.and_then(|spec| spec.mount_options.as_deref()).unwrap_or_default();
+    let options = [&["nodiscard".to_owned()], own].concat().join(",");
+    let arguments: [OsString; 6] =
+        ["-t".into(), "ext4".into(), "-o".into(), options.into(), device.into(), path.into()];
+    // The mount waits as long as writes are held.
+    program::run_to_end("mount", &arguments).await?;
     let target = path.to_owned();
     in_background(move || {
-        fs::create_dir_all(&target)?;
-        rustix::mount::mount(&source, &target, "ext4", MountFlags::empty(), None)?;
         let is_own_entry = |entry: fs::DirEntry| entry.file_name() == "lost+found";
         if is_new && fs::read_dir(&target)?.flatten().all(is_own_entry) {
             image::open_to_all(&target)?;

@@ -10,7 +10,7 @@ use kontiki_json::json;
 use kontiki_replication::{Record, Side, StoredRecord};
 use tokio::time::timeout;
 
-use crate::{Error, VolumeManager};
+use crate::{Error, VolumeManager, local::plan};
 
 /// Writes may be held meanwhile, so a request is soon repeated, perhaps at another server.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -41,6 +41,11 @@ impl Snapshot {
         } else {
             snapshot.write(manager, stored).await
         }
+    }
+
+    /// Returns the bytes that the copy needs.
+    pub(super) fn size(&self) -> Result<u64, Error> {
+        Ok(self.stored.size(plan::image_size(&self.volume)?))
     }
 
     pub(super) async fn write_record(

@@ -272,7 +272,12 @@ async fn a_node_can_only_read_and_add() {
     ] {
         let [mut server, node] = links();
         protocol::send(&node.sender, request, &body).await.unwrap();
-        let claimed = Outcome { size: Some(1), snapshot: Some("a".repeat(64)), added: 1, lost: 0 };
+        let claimed = Outcome {
+            size: Some(1),
+            snapshot: Some("a".repeat(64)),
+            added: 1,
+            ..Outcome::default()
+        };
         node.sender.message(&Message::Done(claimed)).await.unwrap();
         let mut session = Session::new(&*memory, "r", Some(access));
         let error = session.run(&mut server, &|_| {}).await.unwrap_err();

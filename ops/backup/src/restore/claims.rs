@@ -18,9 +18,7 @@ use kontiki_command::{
 };
 use kontiki_json::{Value, json};
 use kontiki_transfer::state::{Entry, OPT_OUT, RESTORED_FROM, SOURCE, Saved, Source};
-use kontiki_volumes::objects::{
-    annotation, ask_for_replication, data_node, image_size, new_volume,
-};
+use kontiki_volumes::objects::{annotation, data_node, new_volume};
 
 use super::{
     Restored, binding,
@@ -276,16 +274,7 @@ impl<'a> Claims<'a> {
         annotations.insert(RESTORED_FROM.to_owned(), serde_json::to_string(&source)?);
         let has_copies = |key| former.is_some_and(|former| meta::annotation(former, key).is_some());
         if has_copies(RECORD) || has_copies(REPLICATE) {
-            if storage.can_replicate(node, image_size(&volume)) {
-                ask_for_replication(&mut volume);
-            } else {
-                Output.note(&format!(
-                    "Warning: the claim {} gets a local volume, because {} or the other nodes can \
-                     take no copy now. Run `kontiki volume replicate` for it later.",
-                    meta::name(saved),
-                    node.name()
-                ));
-            }
+            storage.replicate_if_possible(&mut volume, node);
         }
         client.create(&volume).await?;
         Ok(name)

@@ -22,15 +22,20 @@ use kontiki_command::{
     session::{Accept, ConnectionArguments, Session},
 };
 use kontiki_json::json;
+use kontiki_replication::Copies;
 use kontiki_routes::paths::VOLUME_FILES_PATH;
+use kontiki_transfer::Outcome;
 use kontiki_transfer::state::{
     LAST_BACKUP, MOVE, Move, PROGRESS, Phase, RECOVERING_FROM, RESTORED_FROM, SOURCE, Saved, Source,
 };
-use kontiki_volumes::objects::{OUT_OF_SERVICE, annotation, is_out_of_service, place, stored};
+use kontiki_volumes::objects::{
+    OUT_OF_SERVICE, annotation, forget_copies, is_out_of_service, place, stored,
+};
 use tokio::time::timeout;
 
 use super::{
     contents::BackupContents,
+    lost_copies::{self, refuse_copy},
     volumes::{self, Storage},
 };
 
@@ -61,6 +66,8 @@ struct Recovery {
     storage: Storage,
     contents: BackupContents,
     is_gone: bool,
+    /// The nodes that were skipped, because they did not answer.
+    silent: Vec<String>,
     filling: Vec<String>,
     failed: usize,
 }
@@ -71,8 +78,16 @@ pub async fn recover(arguments: Recover) -> Result<ExitCode> {
     let is_gone = is_gone(storage.node(&arguments.node))?;
     let query = Vec::from_iter(arguments.backup.as_deref().map(|backup| ("backup", backup)));
     let contents = BackupContents::read(&session, &query).await?;
-    let mut recovery =
-        Recovery { session, arguments, storage, contents, is_gone, filling: Vec::new(), failed: 0 };
+    let mut recovery = Recovery {
+        session,
+        arguments,
+        storage,
+        contents,
+        is_gone,
+        silent: Vec::new(),
+        filling: Vec::new(),
+        failed: 0,
+    };
     let lost = Box::pin(recovery.lost_volumes()).await;
     let has_unfinished = recovery.resume_unfinished();
     if lost.is_empty() && !has_unfinished && recovery.failed == 0 {
@@ -263,14 +278,29 @@ impl Recovery {
             if !self.is_wanted(volume) {
                 continue;
             }
-            let has_image =
-                if self.is_gone { Ok(false) } else { self.has_image(node, volume).await };
-            match has_image {
-                Ok(true) => {}
-                Ok(false) => match refuse_busy(volume) {
-                    Err(error) if !self.is_gone => failures.push((label(volume), error)),
-                    _ => lost.entry(namespace.to_owned()).or_default().push(volume.clone()),
-                },
+            let found = if self.is_gone {
+                Ok(Outcome::default())
+            } else {
+                self.inspect(node, volume).await
+            };
+            let missing = found.and_then(|found| {
+                if found.size.is_none() && !self.is_gone {
+                    refuse_copy(&found, node, volume)?;
+                    refuse_busy(volume)?;
+                }
+                Ok(found.size.is_none())
+            });
+            match missing {
+                Ok(true) => lost.entry(namespace.to_owned()).or_default().push(volume.clone()),
+                Ok(false) => {}
+                Err(error) => failures.push((label(volume), error)),
+            }
+        }
+        for volume in self.storage.replicated.iter().filter(|volume| self.is_wanted(volume)) {
+            let (namespace, _) = volumes::claim_of(volume).unwrap_or_default();
+            match lost_copies::is_lost(&self.storage, volume, node) {
+                Ok(true) => lost.entry(namespace.to_owned()).or_default().push(volume.clone()),
+                Ok(false) => {}
                 Err(error) => failures.push((label(volume), error)),
             }
         }
@@ -280,9 +310,9 @@ impl Recovery {
         lost
     }
 
-    async fn has_image(&self, node: &str, volume: &PersistentVolume) -> Result<bool> {
+    async fn inspect(&self, node: &str, volume: &PersistentVolume) -> Result<Outcome> {
         let uri = format!("{VOLUME_FILES_PATH}?node={node}&volume={}", volume.name());
-        Ok(!self.session.get(&uri, Accept::Json).await?["size"].is_null())
+        Ok(kontiki_json::from_value(self.session.get(&uri, Accept::Json).await?)?)
     }
 
     /// Recovers a namespace's lost volumes onto a single node, since a pod may need several of
@@ -332,9 +362,10 @@ impl Recovery {
     ) -> Result<Node> {
         loop {
             let node = self.storage.choose(self.arguments.to.as_deref(), preferred, pods)?.clone();
-            match self.has_image(node.name(), volume).await {
+            match self.inspect(node.name(), volume).await {
                 Err(error) if self.arguments.to.is_none() => {
                     Output.note(&format!("Skipping {error:#}"));
+                    self.silent.push(node.name().to_owned());
                     self.storage.nodes.retain(|other| other.name() != node.name());
                 }
                 answer => return answer.map(|_| node),
@@ -346,13 +377,16 @@ impl Recovery {
         let name = volume.name();
         let target = node.name();
         let saved = last_backup(volume, &self.contents, self.arguments.backup.is_some())?;
+        let found = self.inspect(target, volume).await?;
+        refuse_copy(&found, target, volume)?;
         ensure!(
-            !self.has_image(target, volume).await?,
+            found.size.is_none(),
             "{target} already has a file {name}.img; move that away, or name another node with --to"
         );
         let outcome = volumes::describe(target, &saved);
         let claim = label(volume);
-        self.warn_of_newer_data(volume, &saved).await;
+        self.warn_of_newer_backup(volume, &saved);
+        let doubt = self.warn_of_other_files(volume).await;
         if self.arguments.dry_run {
             return Output.line(&format!("{claim} would be restored {outcome}"));
         }
@@ -371,6 +405,14 @@ impl Recovery {
             former.insert(&self.arguments.node);
             let former = Vec::from_iter(former).join(",");
             let mut volume = current;
+            if Copies::of(&volume).is_some() {
+                forget_copies(&mut volume);
+                if let Some(reason) = doubt {
+                    volumes::warn_of_local_volume(&volume, &reason);
+                } else {
+                    self.storage.replicate_if_possible(&mut volume, node);
+                }
+            }
             place(&mut volume, node)?;
             let annotations = volume.metadata.annotations.get_or_insert_default();
             annotations.retain(|key, _| key != MOVE && key != PROGRESS);
@@ -382,7 +424,7 @@ impl Recovery {
         Output.line(&format!("{claim} is restored {outcome}"))
     }
 
-    async fn warn_of_newer_data(&self, volume: &PersistentVolume, saved: &Saved) {
+    fn warn_of_newer_backup(&self, volume: &PersistentVolume, saved: &Saved) {
         let name = volume.name();
         let claim = label(volume);
         let entry = self.contents.claims.iter().find(|entry| entry.volume == name);
@@ -399,18 +441,36 @@ impl Recovery {
             Output
                 .note(&format!("Warning: {from} may have newer data of {claim} in {name}.moved."));
         }
-        // A restored cluster does not know where a volume went after the backup.
-        let ready = self.storage.nodes.iter().filter(|node| is_true(&node.to_value(), "Ready"));
-        let answers = ready.map(|node| async move {
-            let answer = timeout(ANSWER_MAX, self.has_image(node.name(), volume)).await;
-            matches!(answer, Ok(Ok(true))).then(|| node.name())
+    }
+
+    /// A restored cluster does not know where a volume went after the backup. Returns why the volume
+    /// must not get a new copy by itself, which could overwrite such a file.
+    async fn warn_of_other_files(&self, volume: &PersistentVolume) -> Option<String> {
+        let name = volume.name();
+        let claim = label(volume);
+        let nodes = self.storage.nodes.iter().filter(|node| !is_out_of_service(node));
+        let answers = nodes.map(|node| async move {
+            let answer = timeout(ANSWER_MAX, self.inspect(node.name(), volume)).await;
+            (node.name(), answer.ok().and_then(Result::ok))
         });
-        for node in join_all(answers).await.into_iter().flatten() {
+        let mut doubt = self.silent.first().map(|node| format!("node {node} does not answer"));
+        for (node, answer) in join_all(answers).await {
+            let file = match answer {
+                Some(Outcome { has_copy: true, .. }) => format!("copies/{name}/data"),
+                Some(Outcome { size: Some(_), .. }) => format!("{name}.img"),
+                Some(_) => continue,
+                None => {
+                    doubt = Some(format!("node {node} does not answer, and may have newer data"));
+                    continue;
+                }
+            };
             Output.note(&format!(
-                "Warning: {node} has a file {name}.img, with newer data of {claim} if the volume \
+                "Warning: {node} has a file {file}, with newer data of {claim} if the volume \
                  went there after the backup. Keep that file."
             ));
+            doubt = Some(format!("a new copy could overwrite the file on {node}"));
         }
+        doubt
     }
 
     /// Deletes the claim's pods on the former node, so that their controllers replace them, and

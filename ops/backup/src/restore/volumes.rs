@@ -1,27 +1,32 @@
 //! Restores the data of local volumes, for `kontiki restore` and `kontiki volume recover`.
 
-use std::slice;
+use std::{slice, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use kontiki_api::{
     Object, PodReferences,
     k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodSpec},
-    replicated_volumes::room,
+    replicated_volumes::{REPLICATE, room},
 };
-use kontiki_client::ListOptions;
+use kontiki_client::{ListOptions, ObjectKey, Patch};
 use kontiki_command::{output::Output, render::age, session::Session};
+use kontiki_json::json;
 use kontiki_transfer::state::{LOST_BYTES, SOURCE, Saved, Source};
 use kontiki_volumes::{
-    objects::{self, annotation, choose_node},
+    objects::{self, annotation, ask_for_replication, choose_node, image_size},
     progress,
 };
+use tokio::time::timeout;
+
+/// How long the leader has to replicate a volume that has its data.
+const CONVERSION_MAX: Duration = Duration::from_secs(15);
 
 /// The nodes, and their local volumes.
 pub(super) struct Storage {
     pub(super) nodes: Vec<Node>,
     pub(super) volumes: Vec<PersistentVolume>,
-    replicated: Vec<PersistentVolume>,
+    pub(super) replicated: Vec<PersistentVolume>,
 }
 
 impl Storage {
@@ -34,15 +39,24 @@ impl Storage {
         Ok(Storage { nodes, volumes, replicated })
     }
 
-    /// Returns whether this node and another one can take the copies of a volume now. The first
-    /// needs the room after the restore has used up to `size` of it.
-    pub(super) fn can_replicate(&self, first: &Node, size: u64) -> bool {
+    /// Lets a volume that is to be filled on `first` become replicated afterwards, or warns that it
+    /// stays local.
+    pub(super) fn replicate_if_possible(&self, volume: &mut PersistentVolume, first: &Node) {
+        let size = image_size(volume);
         let takes_copy = |node: &Node| {
             node.name() != first.name()
                 && room(node) >= Some(size)
                 && objects::check_node(node, &[]).is_ok()
         };
-        room(first) >= Some(size.saturating_mul(2)) && self.nodes.iter().any(takes_copy)
+        // The first node needs the room after the restore has used up to `size` of it.
+        let has_room = room(first) >= Some(size.saturating_mul(2));
+        if has_room && self.nodes.iter().any(takes_copy) {
+            return ask_for_replication(volume, "true");
+        }
+        warn_of_local_volume(
+            volume,
+            &format!("{} or the other nodes can take no copy now", first.name()),
+        );
     }
 
     /// Returns the local and the replicated volumes.
@@ -114,7 +128,35 @@ pub(super) async fn wait_for_data(session: &Session, name: &str) -> Result<()> {
     let volume: PersistentVolume = session.client.get("", name).await?;
     ensure!(!volume.is_deleting(), "the volume {name} was deleted during its restore");
     warn_of_lost_data(&volume);
+    if annotation(&volume, REPLICATE).is_some() {
+        Box::pin(wait_for_conversion(session, &volume)).await?;
+    }
     Ok(())
+}
+
+/// Takes the request back if the leader refuses it, because pods wait meanwhile. The volumes of one
+/// restore may have counted on the same room.
+async fn wait_for_conversion(session: &Session, volume: &PersistentVolume) -> Result<()> {
+    let is_done = |volume: &PersistentVolume| annotation(volume, REPLICATE).is_none();
+    let followed = progress::follow(&session.client, volume.name(), is_done);
+    if let Ok(outcome) = timeout(CONVERSION_MAX, followed).await {
+        return outcome;
+    }
+    let patch = json!({"metadata": {"uid": volume.uid(), "annotations": {REPLICATE: null}}});
+    let key = ObjectKey::from_object(volume);
+    let latest = session.client.patch::<PersistentVolume>(&key, Patch::Merge(patch)).await?.object;
+    if objects::node_of(&latest).is_some() {
+        warn_of_local_volume(&latest, "the leader has not replicated it; see its Events");
+    }
+    Ok(())
+}
+
+pub(super) fn warn_of_local_volume(volume: &PersistentVolume, reason: &str) {
+    let (_, claim) = claim_of(volume).unwrap_or_default();
+    Output.note(&format!(
+        "Warning: the claim {claim} gets a local volume, because {reason}. Run `kontiki volume \
+         replicate` for it later."
+    ));
 }
 
 pub(super) fn warn_of_lost_data(volume: &PersistentVolume) {

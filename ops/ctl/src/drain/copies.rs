@@ -36,25 +36,34 @@ pub(super) async fn wait(
     }
 }
 
+/// Returns the volumes that have a copy on the node, or a former one as their fallback.
+pub(super) async fn list(
+    session: &Session,
+    node: &str,
+) -> Result<Vec<PersistentVolume>, kontiki_client::Error> {
+    if node.len() > NODE_NAME_MAX {
+        return Ok(Vec::new());
+    }
+    let options = ListOptions::default().labels(&copy_key(node));
+    let mut volumes = session.client.list::<PersistentVolume>(&options).await?.items;
+    // The nodes give up the copies of a volume that is being deleted and has no claim.
+    volumes.retain(|volume| {
+        let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+        !volume.is_deleting() || phase == Some("Bound")
+    });
+    Ok(volumes)
+}
+
 pub(super) async fn find_obstacle(
     session: &Session,
     node: &str,
 ) -> Result<Option<String>, kontiki_client::Error> {
-    if node.len() > NODE_NAME_MAX {
-        return Ok(None);
-    }
-    let options = ListOptions::default().labels(&copy_key(node));
-    let volumes = match session.client.list::<PersistentVolume>(&options).await {
+    let volumes = match list(session, node).await {
         // A drain needs no right to volumes, as in kubectl.
         Err(error) if error.is_forbidden() => return Ok(None),
-        listed => listed?.items,
+        listed => listed?,
     };
-    // The nodes give up the copies of a volume that is being deleted and has no claim.
-    let is_kept = |volume: &&PersistentVolume| {
-        let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
-        !volume.is_deleting() || phase == Some("Bound")
-    };
-    for volume in volumes.iter().filter(is_kept) {
+    for volume in &volumes {
         if let Some(problem) = find_problem(session, volume, node).await? {
             let name = volume.name();
             let obstacle = format!("volume {name}: {problem}; --disable-eviction does not wait");

@@ -296,6 +296,58 @@ fn pod_avoids_the_copy_that_is_behind() {
 }
 
 #[test]
+fn pods_of_a_replicated_volume_share_a_node_unless_it_moves() {
+    let mut stored = kontiki_replication::StoredRecord::new(0);
+    stored.record.standby = kontiki_replication::Standby::Ready;
+    let claim = bound_to("disk");
+    for (wanted, user, expected) in [
+        (
+            "",
+            "a",
+            expect![[r#"
+            a 97
+            b VolumeRestrictions for good: ["node(s) had a copy of a volume that a pod uses on the other node"]
+            => a"#]],
+        ),
+        (
+            "",
+            "b",
+            expect![[r#"
+            a VolumeRestrictions for good: ["node(s) had a copy of a volume that a pod uses on the other node"]
+            b 97
+            => b"#]],
+        ),
+        (
+            r#"{"writer":"b"}"#,
+            "a",
+            expect![[r#"
+            a VolumeBinding for good: ["node(s) had a volume that is moving to another node"]
+            b 97
+            => b"#]],
+        ),
+    ] {
+        let volume = json!({"metadata": {
+            "annotations": {
+                "kontiki.dev/replication": stored.encode_next(),
+                "kontiki.dev/replication-move": wanted,
+            },
+            "labels": {"copy.kontiki.dev/a": "first", "copy.kontiki.dev/b": "second"},
+        }});
+        let cluster = format!(
+            r#"
+            node a
+            node b
+            volume disk {volume}
+            claim data {claim}
+            pod first on {user} {{"claims": ["data"]}}
+            schedule {{"claims": ["data"]}}
+            "#
+        );
+        check(&cluster, &expected);
+    }
+}
+
+#[test]
 fn claim_stays_with_its_selected_node() {
     check(
         r#"

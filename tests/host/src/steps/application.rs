@@ -49,13 +49,17 @@ spec:
 
 pub(super) fn deploy(cluster: &Cluster) -> Result<()> {
     apply(WEB)?;
-    // Ten synced records a second would keep the emulator busy.
-    apply(&JOURNAL.replace("args: [", "env: [{name: RATE, value: '1'}]\n        args: ["))?;
+    deploy_journal()?;
     apply(PEERS)?;
     apply(NIGHTLY).context("the guest has no time zones of its own")?;
     check(cluster)?;
     // This also checks that the bundled kubectl finds its credentials by itself.
     SERVER.expect("kubectl get pvc journal -o 'jsonpath={.status.phase}'", "Bound")
+}
+
+pub(super) fn deploy_journal() -> Result<()> {
+    // Ten synced records a second would keep the emulator busy.
+    apply(&JOURNAL.replace("args: [", "env: [{name: RATE, value: '1'}]\n        args: ["))
 }
 
 /// Waits until pods are reachable by every route, on all nodes.

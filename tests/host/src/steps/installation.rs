@@ -12,14 +12,12 @@ use crate::{
 };
 
 /// The grace period is long, because an idle server's clock runs much faster than a busy worker's.
-const SERVER_CONFIG: &str = "node-monitor-grace-period: 15m";
+pub(super) const SERVER_CONFIG: &str = "node-monitor-grace-period: 15m";
 const INVENTORY: &str = include_str!("inventory.sh");
 
 pub(super) fn install(cluster: &Cluster) -> Result<()> {
     start_bare(cluster, SERVER)?;
-    SERVER.run(&format!(
-        "mkdir -p /etc/kontiki; umask 077; echo '{SERVER_CONFIG}' > /etc/kontiki/config.yaml"
-    ))?;
+    configure(SERVER, SERVER_CONFIG)?;
     let output = run_script(cluster, SERVER, release::TESTED, "")?;
     let kubeconfig = SERVER.run("cat /var/lib/kontiki/admin.kubeconfig")?;
     fs::write(KUBECONFIG, kubeconfig.replace("127.0.0.1", SERVER.address))?;
@@ -27,6 +25,12 @@ pub(super) fn install(cluster: &Cluster) -> Result<()> {
     let nodes = SERVER.run(output.lines().last().unwrap_or_default())?;
     ensure!(nodes.contains(" Ready "), "the script's last line, as a command, prints {nodes:?}");
     Ok(())
+}
+
+pub(super) fn configure(guest: Guest, settings: &str) -> Result<()> {
+    let script =
+        format!("mkdir -p /etc/kontiki; umask 077; echo '{settings}' > /etc/kontiki/config.yaml");
+    guest.run(&script).map(drop)
 }
 
 pub(super) fn join(cluster: &Cluster) -> Result<()> {

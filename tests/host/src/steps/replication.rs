@@ -1,37 +1,48 @@
 //! PostgreSQL on a replicated volume, under faults of the two guests that have its copies.
 //!
-//! Both guests are workers. Their server runs on this machine, because two cores are too few to emulate it.
+//! Both guests are workers. Their [`servers`] run on this machine.
 
 pub(super) mod commands;
 pub(super) mod data;
 mod faults;
 mod ledger;
+pub(super) mod moves;
 pub(super) mod rebuild;
 pub(super) mod removal;
+pub(super) mod restore;
+pub(super) mod tutorial;
 pub(super) mod upkeep;
 
-use std::{fs, process::Command};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use self::{faults::Fault, ledger::Ledger};
+use self::{
+    faults::{Fault, Role},
+    ledger::Ledger,
+};
 use super::installation;
 use crate::{
-    cluster::{Cluster, KUBECONFIG, SERVER_PROCESS, apply, get, pods, text},
+    cluster::{Cluster, apply, get, pods, text},
     guest::{self, GUESTS, Guest},
-    lan, process, release,
+    lan, process, release, servers,
 };
 
 const MANIFEST: &str = include_str!("replication.yaml");
-const BACKUPS: &str = "backups";
+/// The default would keep each guest with a full disk tainted for five minutes.
+const AGENT_CONFIG: &str = "eviction-pressure-transition-period: 5s";
+/// The interval for observations that cost a guest nothing.
+const SOON: Duration = Duration::from_secs(1);
 const RECORD: &str = "kontiki.dev/replication";
 const COPIES: &str = "/var/lib/kontiki/kubelet/local-volumes/copies";
 
 pub(super) fn check(cluster: &Cluster) -> Result<()> {
-    if process::find(SERVER_PROCESS).is_none() {
+    if !servers::exist() {
         install(cluster)?;
     }
+    // An earlier run may have ended in the middle of a fault.
+    faults::heal(cluster)?;
     apply(MANIFEST)?;
     let ledger = Ledger::open(cluster, wait_until_healed(cluster)?)?;
     for number in cluster.faults.clone().unwrap_or(0..faults::KINDS.len()) {
@@ -42,29 +53,17 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Starts the server, and joins two new guests.
+/// Starts the servers, and joins two new guests.
 fn install(cluster: &Cluster) -> Result<()> {
     guest::ALL.iter().try_for_each(|guest| process::kill(guest.name))?;
-    process::shell(&format!("rm -rf {SERVER_PROCESS} {BACKUPS}; mkdir {BACKUPS}"))?;
-    let mut server = Command::new(release::BINARY);
-    server.env_clear().args(["server", "--no-agent", "--data-dir", SERVER_PROCESS]);
-    // A busy guest renews its Lease late, by the clock of this machine.
-    server.args(["--advertise-address", lan::ADDRESS, "--node-monitor-grace-period", "5m"]);
-    fs::write("passphrase", "only for this test of backups")?;
-    server.args(["--backup-dir", BACKUPS, "--backup-passphrase-file", "passphrase"]);
-    process::start(SERVER_PROCESS, &mut server)?;
-    cluster.wait("the server is ready", || {
-        fs::copy(format!("{SERVER_PROCESS}/admin.kubeconfig"), KUBECONFIG)?;
-        get("nodes")
-    })?;
+    servers::create(cluster)?;
     on_both(GUESTS, |guest| join(cluster, guest)).map(drop)
 }
 
 fn join(cluster: &Cluster, guest: Guest) -> Result<()> {
-    let read_token = || Ok(fs::read_to_string(format!("{SERVER_PROCESS}/agent-token"))?);
-    let token = cluster.wait("there is a token", read_token)?;
-    let flags = format!("--agent --join {} --token '{}'", lan::ADDRESS, token.trim());
+    let flags = format!("--agent --join {} --token '{}'", lan::ADDRESS, servers::token("agent")?);
     guest.start(&cluster.image)?;
+    installation::configure(guest, AGENT_CONFIG)?;
     installation::run_script(cluster, guest, release::TESTED, &flags)?;
     installation::wait_for_node(cluster, guest, "containerd://2.")
 }
@@ -105,18 +104,29 @@ fn holders(volume: &Value) -> Result<[Guest; 2]> {
     Ok([writer?, standby?])
 }
 
+fn ensure_holders(wanted: [Guest; 2]) -> Result<()> {
+    let found = holders(&volume()?)?.map(|guest| guest.name);
+    ensure!(found == wanted.map(|guest| guest.name), "the copies are on {found:?}");
+    Ok(())
+}
+
 fn survive(cluster: &Cluster, ledger: &Ledger, fault: &Fault) -> Result<()> {
     let writer = ledger.under_writes(|| {
         ledger.wait_for_rows(cluster, fault.writer)?;
+        let before = fault.survivor().map(|survivor| ledger.mark(survivor)).transpose()?;
         fault.inject(cluster)?;
-        if let Some(survivor) = fault.survivor() {
-            ledger.wait_for_rows(cluster, survivor)?;
+        if let Some(mark) = before {
+            ledger.wait_for_rows(cluster, mark.guest)?;
+            ledger.report_pause(cluster, &mark)?;
         }
-        fault.heal()?;
+        faults::heal(cluster)?;
         let writer = wait_until_healed(cluster)?;
         ledger.wait_for_rows(cluster, writer)?;
         Ok(writer)
     })?;
+    if fault.needs_full_copy() {
+        fault.guest(Role::Standby).run("journalctl -b -q | grep 'so it is copied in full'")?;
+    }
     ledger.verify(cluster, writer)?;
     wait_until_equal(cluster, writer)
 }
@@ -140,7 +150,7 @@ fn wait_until_equal(cluster: &Cluster, writer: Guest) -> Result<()> {
 /// Waits until the record and both kernels agree that the copies are in sync, and the pod is on the
 /// writer's node. Returns that guest.
 fn wait_until_healed(cluster: &Cluster) -> Result<Guest> {
-    cluster.wait("both copies are current", || {
+    cluster.wait_every(SOON, "both copies are current", || {
         let volume = volume()?;
         let record = record_of(&volume)?;
         ensure!(record["standby"] == "ready" && record["request"].is_null(), "{record}");
@@ -155,6 +165,8 @@ fn wait_until_healed(cluster: &Cluster) -> Result<Guest> {
             let is_in_sync = state.contains("UpToDate/UpToDate")
                 && ["cs:Connected", "cs:Verify"].iter().any(|word| state.contains(word));
             ensure!(is_in_sync, "{} has {state}", guest.name);
+            let is_primary = state.contains("ro:Primary/");
+            ensure!(is_primary == (guest.name == writer.name), "{} has {state}", guest.name);
         }
         Ok(writer)
     })

@@ -1,6 +1,6 @@
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
-metadata: {name: replicated}
+metadata: {name: impatient}
 provisioner: kontiki.dev/replicated
 volumeBindingMode: WaitForFirstConsumer
 allowVolumeExpansion: true
@@ -54,6 +54,6 @@ spec:
   volumeClaimTemplates:
   - metadata: {name: data}
     spec:
-      storageClassName: replicated
+      storageClassName: impatient
       accessModes: [ReadWriteOnce]
       resources: {requests: {storage: 96Mi}}

@@ -1,6 +1,7 @@
 // What matters of an object: facts, containers, data, conditions and its pods.
 
 import { fieldsEqual, watchPods } from '../../api/cluster.js';
+import { copies } from '../../model/copies.js';
 import { bytes } from '../../model/format.js';
 import { HIDDEN, LAST_APPLIED, decodeValue, selectorText, volumeData, withoutValues } from '../../model/objects.js';
 import { containerHealth } from '../../model/pods.js';
@@ -109,7 +110,11 @@ function factsOfKind(type, { metadata, spec = {}, status = {}, type: secretType 
       return { Volume: spec.volumeName && nameLink({ type: 'PersistentVolume', name: spec.volumeName }) };
     case 'PersistentVolume': {
       const { backedUp, activity } = volumeData(metadata);
-      return { 'Last backup': backedUp ? [age(backedUp), ' ago'] : 'none', Activity: activity };
+      return {
+        'Last backup': backedUp ? [age(backedUp), ' ago'] : 'none',
+        Copies: copies(metadata),
+        Activity: activity,
+      };
     }
     case 'CronJob.batch':
       return { Schedule: spec.schedule, 'Last scheduled': status.lastScheduleTime };

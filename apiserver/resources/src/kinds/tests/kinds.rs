@@ -73,6 +73,12 @@ fn only_own_local_volumes_change_their_place_and_only_with_their_node() {
             "{provisioner} {label}"
         );
     }
+
+    let (strategy, replicated) = local("kontiki.dev/replicated", "a", "a");
+    let (_, mut recovered) = local(own, "b", "b");
+    assert!(!strategy.validate_update(&recovered, &replicated).is_empty());
+    recovered["metadata"]["annotations"]["kontiki.dev/volume-source"] = json!("{}");
+    assert!(strategy.validate_update(&recovered, &replicated).is_empty());
 }
 
 #[test]

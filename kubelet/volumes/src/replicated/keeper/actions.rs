@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{Keeper, blocking};
 use crate::{
     Error, file_access, in_background,
-    local::{plan, space},
+    local::space,
     replicated::{chores::Chore, processes, record::Snapshot},
 };
 
@@ -44,7 +44,7 @@ impl Keeper<'_> {
         }
         let resource = self.resource.clone();
         let Some(minor) = self.minor.filter(|_| action != Action::Attach) else {
-            self.start_attaching(plan::image_size(&snapshot.volume)?);
+            self.start_attaching(snapshot.size()?);
             return Ok(());
         };
         match action {
@@ -60,6 +60,7 @@ impl Keeper<'_> {
             Action::Connect { discards } => {
                 let Some(link) = self.link.clone() else { return Ok(()) };
                 self.observer.note_connect(Instant::now());
+                self.chores.note_attempt(snapshot.stored.serial);
                 self.start(false, move || resource.connect(&link, discards));
             }
             Action::Disconnect => self.start(true, move || resource.disconnect()),

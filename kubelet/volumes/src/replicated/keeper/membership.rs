@@ -45,8 +45,7 @@ impl Keeper<'_> {
             if self.running.is_some() {
                 return Ok(());
             }
-            self.remove_device().await?;
-            on_files(self.folder(), Files::forget_history).await?;
+            self.forget_history().await?;
         } else if !self.take_local_image(snapshot).await? {
             self.paused_until = Instant::now() + IMAGE_INTERVAL;
             return Ok(());
@@ -55,6 +54,12 @@ impl Keeper<'_> {
         let port = link::choose_port(self.manager, self.store, &self.name)?;
         stored.ports[snapshot.side as usize] = Some(port);
         self.store_record(snapshot, stored).await
+    }
+
+    /// Makes the copy one that gets all its data from the writer.
+    pub(super) async fn forget_history(&mut self) -> Result<(), Error> {
+        self.remove_device().await?;
+        on_files(self.folder(), Files::forget_history).await
     }
 
     /// Makes the image of a former local volume this node's copy. Returns `false` while pods of the
@@ -69,6 +74,8 @@ impl Keeper<'_> {
         }
         let image = self.local_image(&snapshot.volume);
         let size = plan::image_size(&snapshot.volume)?;
+        // A copy that has joined another pair is from before a restore, and its peer may be newer.
+        let is_former = ![0, snapshot.stored.record.pair].contains(&self.pair);
         if tokio::fs::try_exists(&image.file).await? {
             location::refuse_replaced(manager, &self.name, &image.file).await?;
             if image.is_smaller_than(size).await? {
@@ -83,7 +90,7 @@ impl Keeper<'_> {
             let files = self.files.clone();
             blocking(move || files.take_image(&image.file, number, space::check)).await?;
         } else if snapshot.stored.record.is_writer(snapshot.side)
-            && !tokio::fs::try_exists(self.files.data()).await?
+            && (is_former || !tokio::fs::try_exists(self.files.data()).await?)
         {
             let file = image.file.display().to_string();
             return Err(Error::DataMissing { name: self.name.clone(), file });

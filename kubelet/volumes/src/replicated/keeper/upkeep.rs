@@ -16,9 +16,9 @@ use super::{
 };
 use crate::{
     Error,
-    local::{plan, space},
+    local::space,
     replicated::{
-        chores::{Chore, Facts},
+        chores::{Chore, Facts, Sizes},
         observer::Observation,
         record::Snapshot,
     },
@@ -32,18 +32,22 @@ impl Keeper<'_> {
         device: &Device,
         is_free: bool,
     ) -> Option<Chore> {
-        let (Snapshot { volume, stored, side }, _) = self.latest.as_ref()?;
+        let (snapshot, _) = self.latest.as_ref()?;
+        let Snapshot { volume, stored, side } = snapshot;
         let created = volume.metadata.creation_timestamp.as_ref().map(|time| time.0.as_second());
         let compared_at = stored.compared_at.or(created).unwrap_or_default();
         let age = Timestamp::now().as_second().saturating_sub(compared_at);
-        let wanted = plan::image_size(volume).unwrap_or_default();
-        let of_device = self.minor.map_or(0, |minor| device_size(&device_path(minor)));
+        let sizes = Sizes {
+            wanted: snapshot.size().unwrap_or_default(),
+            files: seen.activities[0].bytes,
+            device: self.minor.map_or(0, |minor| device_size(&device_path(minor))),
+        };
         let facts = Facts {
             stored,
             side: *side,
             device,
             status: &seen.status,
-            sizes: [wanted, seen.activities[0].bytes, of_device],
+            sizes,
             // A time in the future, from a wrong clock, must not end the comparisons.
             uncompared_for: Duration::from_secs(age.unsigned_abs()),
         };
@@ -70,12 +74,26 @@ impl Keeper<'_> {
                 self.store_record(&snapshot, StoredRecord { catch_up, ..snapshot.stored.clone() })
                     .await?;
             }
+            (Chore::ReportSize(bytes), _) => {
+                let stored = StoredRecord { grown_to: Some(bytes), ..snapshot.stored.clone() };
+                self.store_record(&snapshot, stored).await?;
+            }
+            (Chore::ForgetHistory, _) => {
+                // The write shows that the record still lets nobody count on this copy.
+                self.store_record(&snapshot, snapshot.stored.clone()).await?;
+                let node = &self.manager.node.name;
+                let message =
+                    format!("DRBD refuses to connect the copy on {node}, so it is copied in full");
+                self.warn("CopyRefused", &message);
+                self.chores.note_forgetting();
+                self.forget_history().await?;
+            }
             (Chore::EndComparison, _) => {
                 self.end_comparison(&snapshot, status.differing_bytes).await?;
             }
             (Chore::Repair, Some(_)) => self.act(Action::Disconnect, &snapshot, device).await?,
             (Chore::Enlarge, Some(_)) => {
-                let size = plan::image_size(&snapshot.volume)?;
+                let size = snapshot.size()?;
                 let enlarge = move |files: &_| resource.enlarge(files, size, space::check);
                 self.start_chore(chore, on_files(self.folder(), enlarge));
             }

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 
 use super::{
-    faults::{Fault, Harm::*, Role::*},
+    faults::{self, Fault, Harm::*, Role::*},
     ledger::Ledger,
     wait_until_equal, wait_until_healed,
 };
@@ -25,7 +25,7 @@ fn move_without_loss(cluster: &Cluster, command: &str) -> Result<()> {
         kontiki(&command.replace("WRITER", roles.writer.name).replace("STANDBY", standby.name))?;
         ledger.wait_for_rows(cluster, standby)
     })?;
-    roles.heal()?;
+    faults::heal(cluster)?;
     ledger.verify(cluster, standby)
 }
 
@@ -62,7 +62,7 @@ fn promote_by_force(cluster: &Cluster) -> Result<()> {
     let verdict = format!("{:?}", lost.verify(cluster, standby));
     ensure!(verdict.contains("acknowledged rows are lost"), "the copy was not behind: {verdict}");
     kept.under_writes(|| kept.wait_for_rows(cluster, standby))?;
-    roles.heal()?;
+    faults::heal(cluster)?;
     let survivor = wait_until_healed(cluster)?;
     ensure!(survivor.name == standby.name, "{} has taken the volume back", writer.name);
     kept.verify(cluster, standby)?;

@@ -17,6 +17,7 @@ use std::{
 use anyhow::{Result, ensure};
 use kontiki_lab::postgres::Connection;
 
+use super::SOON;
 use crate::{
     cluster::Cluster,
     guest::{self, Guest, LIMIT},
@@ -38,6 +39,13 @@ struct State {
     sockets: [Option<TcpStream>; 3],
 }
 
+/// A moment by a guest's own clock.
+pub(super) struct Mark {
+    pub(super) guest: Guest,
+    seconds: String,
+    last_number: u64,
+}
+
 fn connect(guest: Guest) -> Result<TcpStream> {
     Ok(TcpStream::connect_timeout(
         &SocketAddr::new(guest.address.parse()?, 5432),
@@ -53,7 +61,8 @@ fn query(cluster: &Cluster, guest: Guest, sql: &str) -> Result<String> {
 impl Ledger {
     /// Makes the table, or goes on after the rows of an earlier run.
     pub(super) fn open(cluster: &Cluster, writer: Guest) -> Result<Ledger> {
-        let sql = "CREATE TABLE IF NOT EXISTS ledger (id bigint PRIMARY KEY);
+        let sql = "CREATE TABLE IF NOT EXISTS ledger (id bigint PRIMARY KEY,
+                guest inet DEFAULT inet_server_addr(), began timestamptz DEFAULT clock_timestamp());
             SELECT coalesce(max(id), 0) FROM ledger";
         let last_number = query(cluster, writer, sql)?.parse()?;
         Ok(Ledger(Mutex::new(State { last_number, ..State::default() })))
@@ -116,12 +125,30 @@ impl Ledger {
 
     pub(super) fn wait_for_rows(&self, cluster: &Cluster, guest: Guest) -> Result<()> {
         let before = self.state().acknowledged.len();
-        cluster.wait(&format!("{} acknowledges rows", guest.name), || {
+        cluster.wait_every(SOON, &format!("{} acknowledges rows", guest.name), || {
             let state = self.state();
             let new = state.acknowledged[before..].iter().filter(|(_, by)| *by == guest.name);
             ensure!(new.count() >= ROWS_MIN, "there are too few");
             Ok(())
         })
+    }
+
+    pub(super) fn mark(&self, guest: Guest) -> Result<Mark> {
+        let seconds = guest.run("date +%s.%N")?;
+        Ok(Mark { guest, seconds, last_number: self.state().last_number })
+    }
+
+    /// Logs the longest time since the mark in which its guest has begun no row.
+    pub(super) fn report_pause(&self, cluster: &Cluster, mark: &Mark) -> Result<()> {
+        let Mark { guest: Guest { name, address, .. }, seconds, last_number } = mark;
+        let sql = format!(
+            "SELECT round(extract(epoch FROM max(pause)), 1) FROM (
+                SELECT began - lag(began, 1, to_timestamp({seconds})) OVER (ORDER BY id) AS pause
+                FROM ledger WHERE id > {last_number} AND host(guest) = '{address}') AS pauses"
+        );
+        let pause = query(cluster, mark.guest, &sql)?;
+        cluster.progress.log(&format!("writes paused for {pause} s by the clock of {name}"));
+        Ok(())
     }
 
     /// Fails unless the database has every row that was ever acknowledged.

@@ -3,9 +3,9 @@
 use anyhow::{Result, ensure};
 
 use super::{
-    COPIES,
-    faults::{Fault, Harm, Role},
-    holders, join,
+    COPIES, ensure_holders,
+    faults::{self, Fault, Harm, Role},
+    join,
     ledger::Ledger,
     volume, wait_until_equal, wait_until_healed,
 };
@@ -31,10 +31,11 @@ pub(in crate::steps) fn check(cluster: &Cluster) -> Result<()> {
         roles.inflict(cluster, Harm::PowerCut(Role::Writer))?;
         ledger.wait_for_rows(cluster, SPARE)
     })?;
-    // Otherwise the former node could take the place of the one that is still booting.
-    kubectl(&format!("cordon {}", former.name))?;
-    roles.heal()?;
+    // The former node stays off meanwhile, or it could take the place of the one that boots.
+    writer.monitor("cont")?;
+    writer.wait_for_boot("")?;
     wait_until_healed(cluster)?;
+    faults::heal(cluster)?;
     ledger.verify(cluster, SPARE)?;
     wait_until_equal(cluster, SPARE)?;
     cluster.wait("the former node has removed its copy", || {
@@ -44,7 +45,6 @@ pub(in crate::steps) fn check(cluster: &Cluster) -> Result<()> {
         former.expect(&format!("find {COPIES} -name data; ls /sys/block | grep drbd || :"), "")
     })?;
 
-    kubectl(&format!("uncordon {}", former.name))?;
     ledger.under_writes(|| {
         ledger.wait_for_rows(cluster, SPARE)?;
         process::kill(SPARE.name)?;
@@ -57,10 +57,6 @@ pub(in crate::steps) fn check(cluster: &Cluster) -> Result<()> {
 }
 
 fn wait_for_pair(cluster: &Cluster, wanted: [Guest; 2]) -> Result<()> {
-    cluster.wait(&format!("{} gets a copy", wanted[1].name), || {
-        let found = holders(&volume()?)?.map(|guest| guest.name);
-        ensure!(found == wanted.map(|guest| guest.name), "the copies are on {found:?}");
-        Ok(())
-    })?;
+    cluster.wait(&format!("{} gets a copy", wanted[1].name), || ensure_holders(wanted))?;
     wait_until_healed(cluster).map(drop)
 }

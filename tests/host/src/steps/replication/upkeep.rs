@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{
     COPIES, RECORD,
-    faults::{Fault, Harm, Role},
+    faults::{self, Fault, Harm, Role},
     ledger::Ledger,
     record_of, volume, wait_until_equal, wait_until_healed,
 };
@@ -24,7 +24,7 @@ pub(in crate::steps) fn check(cluster: &Cluster) -> Result<()> {
         ledger.wait_for_rows(cluster, roles.writer)?;
         roles.inflict(cluster, Harm::PowerCut(Role::Writer))?;
         roles.inflict(cluster, Harm::PowerCut(Role::Standby))?;
-        roles.heal()?;
+        faults::heal(cluster)?;
         ledger.wait_for_rows(cluster, wait_until_healed(cluster)?)
     })?;
     let writer = wait_until_healed(cluster)?;
