@@ -39,6 +39,10 @@ pub enum Error {
     )]
     DataMissing { name: String, file: String },
     #[error(
+        "{copy:?} is from before a restore, and another node may have a newer copy; move the newest to {file}, and the other copies away"
+    )]
+    CopyBeforeRestore { copy: PathBuf, file: String },
+    #[error(
         "local volume {name:?} is at {path:?}, but this node keeps it at {wanted:?}: give the data folder its former path and keep the newest image in it, or delete the volume"
     )]
     Moved { name: String, path: String, wanted: String },

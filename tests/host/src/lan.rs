@@ -82,6 +82,30 @@ pub(crate) fn drop_plain_pod_traffic() -> Result<()> {
     process::output(Command::new("nft").args(["-f", "-"]), rules).map(drop)
 }
 
+/// Counts from zero the packets between guests that are a copy's in clear, and those of WireGuard.
+pub(crate) fn count_copy_traffic() -> Result<()> {
+    let rules = "add table bridge copies
+    delete table bridge copies
+    table bridge copies {
+        counter plain {}
+        counter tunnelled {}
+        chain forward {
+            type filter hook forward priority 0
+            tcp dport 23700-23999 counter name plain
+            tcp sport 23700-23999 counter name plain
+            udp dport 51820 counter name tunnelled
+        }
+    }\n";
+    process::output(Command::new("nft").args(["-f", "-"]), rules).map(drop)
+}
+
+/// Returns the packets that [`count_copy_traffic`] has found `plain` or `tunnelled`.
+pub(crate) fn counted(name: &str) -> Result<u64> {
+    let listed = shell(&format!("nft list counter bridge copies {name}"))?;
+    let mut words = listed.split_whitespace().skip_while(|word| *word != "packets");
+    Ok(words.nth(1).unwrap_or_default().parse()?)
+}
+
 /// Sends an HTTP GET for `/` and returns the body. Fails on an error status.
 pub(crate) fn get(address: &str, port: u16) -> Result<String> {
     shell(&format!("curl -fsS --noproxy '*' --max-time 30 http://{address}:{port}/"))

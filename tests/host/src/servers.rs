@@ -1,7 +1,7 @@
 //! Two servers and a witness that run on this machine, without emulation.
 //!
 //! Each server stands for the one that a guest would have, and shares that guest's power cuts and
-//! pauses. Emulated servers would make a fault take several times as long.
+//! pauses. So a guest can be cut off from the servers and from the other guest separately.
 
 use std::{fs, process::Command};
 

@@ -41,6 +41,8 @@ pub(crate) const STEPS: &[Step] = &[
     ("replication-data", replication::data::check),
     ("replication-restore", replication::restore::check),
     ("replication-moves", replication::moves::check),
+    ("replication-siblings", replication::siblings::check),
+    ("replication-wireguard", replication::wireguard::check),
     ("replication-removal", replication::removal::check),
     ("replication-tutorial", replication::tutorial::check),
 ];

@@ -24,7 +24,7 @@ use crate::{
     action::{Action, Context, EventNote, Plan},
     cluster_cache::{Change, ClusterCache, Key, PersistentVolume},
     controller::{Controller, Keys},
-    persistentvolume::{REMINDER, local},
+    persistentvolume::local,
 };
 
 /// The controller that converts. Its keys are volumes.
@@ -107,6 +107,11 @@ impl Controller for Converter {
         "replicated_conversions"
     }
 
+    /// Keys that are planned together would count on the same room.
+    fn workers(&self) -> usize {
+        1
+    }
+
     fn wake(&self, _: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         if let Change::PersistentVolume(delta) = change {
             keys.extend(delta.new.filter(|volume| is_asked(volume)).map(Key::from_object));
@@ -149,7 +154,7 @@ impl Controller for Converter {
                 }
                 // `kontiki volume replicate` prints this message as the reason.
                 plan.notes.push(EventNote::warning(volume, "NotReplicated", reason));
-                plan.recheck(REMINDER);
+                plan.recheck(nodes::SEARCH_INTERVAL);
             }
         }
         plan

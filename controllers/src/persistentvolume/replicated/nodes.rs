@@ -1,6 +1,6 @@
 //! Chooses the node of a volume's second copy.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Node;
@@ -23,6 +23,8 @@ pub(super) const NONE: &str =
     "no other node that can hold a copy is ready, is uncordoned and has room";
 /// A Node reports its room every ten seconds, and a new copy takes a moment to be made.
 const UNREPORTED_MAX: SignedDuration = SignedDuration::from_secs(30);
+/// How often a volume looks for room while there is none.
+pub(super) const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// A copy that needs a node.

@@ -68,6 +68,11 @@ impl Controller for Provisioner {
         "replicated_claims"
     }
 
+    /// Keys that are planned together would count on the same room.
+    fn workers(&self) -> usize {
+        1
+    }
+
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
             Change::PersistentVolumeClaim(delta) => {
@@ -129,10 +134,13 @@ impl Controller for Provisioner {
         }
         // The scheduler would choose this node again, until it has counted its new copies.
         if !Promised::new(cache, context.now).leaves_room(first, nodes::bytes(claim.request())) {
-            return failed(claim, &format!("node {name} needs its room for other new volumes"));
+            return without_room(
+                claim,
+                &format!("node {name} needs its room for other new volumes"),
+            );
         }
         let Some(second) = second_node(cache, claim, first, context.now) else {
-            return failed(claim, nodes::NONE);
+            return without_room(claim, nodes::NONE);
         };
         local::create(claim, &self.new_volume(claim, class, [first, second], settings), PROVISIONER)
     }
@@ -173,6 +181,13 @@ fn failed(claim: &PersistentVolumeClaim, reason: &str) -> Plan {
     let mut plan = Plan::nothing(message.as_str());
     plan.notes.push(EventNote::warning(claim, "ProvisioningFailed", message));
     plan.recheck(REMINDER);
+    plan
+}
+
+/// Nothing wakes a claim when other new copies no longer count twice.
+fn without_room(claim: &PersistentVolumeClaim, reason: &str) -> Plan {
+    let mut plan = failed(claim, reason);
+    plan.recheck(nodes::SEARCH_INTERVAL);
     plan
 }
 

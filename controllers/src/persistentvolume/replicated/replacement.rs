@@ -23,8 +23,6 @@ use crate::{
 
 /// A machine that is only registered anew keeps its copy.
 const MISSING_MIN: Duration = local::QUARANTINE;
-/// How often a volume looks for a node while there is none.
-const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) fn plan(
     cache: &ClusterCache,
@@ -60,7 +58,7 @@ pub(super) fn plan(
     let Some(target) = followed.or_else(|| nodes::choose(cache, &wanted, context.now)) else {
         let message = format!("No other node is ready and has room for a copy, and {reason}");
         plan.lasting.push(EventNote::warning(volume, "NoNodeForCopy", message));
-        plan.recheck(SEARCH_INTERVAL);
+        plan.recheck(nodes::SEARCH_INTERVAL);
         return;
     };
     let message = format!("A new copy is made on {}, because {reason}", target.name());

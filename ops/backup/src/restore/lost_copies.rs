@@ -57,8 +57,8 @@ pub(super) fn refuse_copy(found: &Outcome, node: &str, volume: &PersistentVolume
     let name = volume.name();
     ensure!(
         !found.has_copy,
-        "{node} has the file copies/{name}/data, which may be newer than any backup. Move it to \
-         {name}.img on the volume's node to use it, or away to take the backup"
+        "{node} has the file copies/{name}/data, which may be newer than any backup. Another node may \
+         have one too. Move the newest to {name}.img on the volume's node, or away to take the backup"
     );
     Ok(())
 }

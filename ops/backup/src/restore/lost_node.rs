@@ -13,6 +13,7 @@ use kontiki_api::{
     Object,
     k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod},
     local_volumes::SELECTED_NODE,
+    replicated_volumes::REPLICATE,
 };
 use kontiki_client::{DeleteOptions, ListOptions, ObjectKey, Patch};
 use kontiki_command::{
@@ -405,12 +406,15 @@ impl Recovery {
             former.insert(&self.arguments.node);
             let former = Vec::from_iter(former).join(",");
             let mut volume = current;
-            if Copies::of(&volume).is_some() {
+            let has_copies = Copies::of(&volume).is_some();
+            if has_copies {
                 forget_copies(&mut volume);
-                if let Some(reason) = doubt {
-                    volumes::warn_of_local_volume(&volume, &reason);
-                } else {
-                    self.storage.replicate_if_possible(&mut volume, node);
+            }
+            let was_asked = volume.metadata.annotations.get_or_insert_default().remove(REPLICATE);
+            if has_copies || was_asked.is_some() {
+                match doubt {
+                    Some(reason) => volumes::warn_of_local_volume(&volume, &reason),
+                    None => self.storage.replicate_if_possible(&mut volume, node),
                 }
             }
             place(&mut volume, node)?;
@@ -468,7 +472,9 @@ impl Recovery {
                 "Warning: {node} has a file {file}, with newer data of {claim} if the volume \
                  went there after the backup. Keep that file."
             ));
-            doubt = Some(format!("a new copy could overwrite the file on {node}"));
+            doubt = Some(format!(
+                "a new copy could overwrite the file on {node}, unless you move that away"
+            ));
         }
         doubt
     }

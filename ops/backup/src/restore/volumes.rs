@@ -19,8 +19,9 @@ use kontiki_volumes::{
 };
 use tokio::time::timeout;
 
-/// How long the leader has to replicate a volume that has its data.
-const CONVERSION_MAX: Duration = Duration::from_secs(15);
+/// How long the leader has to replicate a volume that has its data. For half a minute it counts the
+/// room of other new copies twice.
+const CONVERSION_MAX: Duration = Duration::from_secs(45);
 
 /// The nodes, and their local volumes.
 pub(super) struct Storage {

@@ -305,17 +305,17 @@ fn pods_of_a_replicated_volume_share_a_node_unless_it_moves() {
             "",
             "a",
             expect![[r#"
-            a 97
-            b VolumeRestrictions for good: ["node(s) had a copy of a volume that a pod uses on the other node"]
-            => a"#]],
+                a 95
+                b VolumeRestrictions for good: ["node(s) had a copy of a volume that a pod uses on the other node"]
+                => a"#]],
         ),
         (
             "",
             "b",
             expect![[r#"
-            a VolumeRestrictions for good: ["node(s) had a copy of a volume that a pod uses on the other node"]
-            b 97
-            => b"#]],
+                a VolumeRestrictions for good: ["node(s) had a copy of a volume that a pod uses on the other node"]
+                b 95
+                => b"#]],
         ),
         (
             r#"{"writer":"b"}"#,

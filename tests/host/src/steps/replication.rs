@@ -10,8 +10,10 @@ pub(super) mod moves;
 pub(super) mod rebuild;
 pub(super) mod removal;
 pub(super) mod restore;
+pub(super) mod siblings;
 pub(super) mod tutorial;
 pub(super) mod upkeep;
+pub(super) mod wireguard;
 
 use std::time::Duration;
 

@@ -74,8 +74,7 @@ impl Keeper<'_> {
         }
         let image = self.local_image(&snapshot.volume);
         let size = plan::image_size(&snapshot.volume)?;
-        // A copy that has joined another pair is from before a restore, and its peer may be newer.
-        let is_former = ![0, snapshot.stored.record.pair].contains(&self.pair);
+        let pair = snapshot.stored.record.pair;
         if tokio::fs::try_exists(&image.file).await? {
             location::refuse_replaced(manager, &self.name, &image.file).await?;
             if image.is_smaller_than(size).await? {
@@ -86,14 +85,21 @@ impl Keeper<'_> {
             if image.device().await?.is_some() {
                 return Ok(false);
             }
-            let number = NonZeroU64::new(snapshot.stored.record.pair).unwrap_or(NonZeroU64::MIN);
+            let number = NonZeroU64::new(pair).unwrap_or(NonZeroU64::MIN);
+            let files = self.files.clone();
+            // The pair comes first, because it tells a later attempt that the image was taken.
+            blocking(move || files.set_pair(pair)).await?;
+            self.pair = pair;
             let files = self.files.clone();
             blocking(move || files.take_image(&image.file, number, space::check)).await?;
-        } else if snapshot.stored.record.is_writer(snapshot.side)
-            && (is_former || !tokio::fs::try_exists(self.files.data()).await?)
-        {
+        } else if snapshot.stored.record.is_writer(snapshot.side) {
             let file = image.file.display().to_string();
-            return Err(Error::DataMissing { name: self.name.clone(), file });
+            if !tokio::fs::try_exists(self.files.data()).await? {
+                return Err(Error::DataMissing { name: self.name.clone(), file });
+            }
+            if self.pair != pair {
+                return Err(Error::CopyBeforeRestore { copy: self.files.data(), file });
+            }
         }
         Ok(true)
     }

@@ -96,6 +96,11 @@ impl Fault {
         Fault { number, writer }
     }
 
+    pub(super) fn first_with(is_wanted: fn(&Harm) -> bool, writer: Guest) -> Fault {
+        let number = KINDS.iter().position(|(harms, _)| harms.iter().any(is_wanted));
+        Fault::new(number.expect("a kind has that harm"), writer)
+    }
+
     fn harms(&self) -> &'static [Harm] {
         KINDS[self.number % KINDS.len()].0
     }
