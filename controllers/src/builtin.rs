@@ -51,6 +51,7 @@ pub(crate) fn controllers(options: &Options) -> Vec<Box<dyn Controller>> {
         Box::new(persistentvolume::Provisioner::new(options)),
         Box::new(persistentvolume::Converter::new(options)),
         Box::new(persistentvolume::Failover),
+        Box::new(persistentvolume::Standbys),
         Box::new(replicaset::ReplicationManager),
         Box::new(resourcemetrics::ResourceMetricsController),
         Box::new(resourceclaim::PodClaims),

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use kontiki_api::Object;
 
-pub(crate) use self::replicated::{Converter, Failover, Provisioner};
+pub(crate) use self::replicated::{Converter, Failover, Provisioner, Standbys};
 use crate::{
     action::{Context, Plan},
     cluster_cache::{Change, ClusterCache, Delta, Key, Kind, PersistentVolume},

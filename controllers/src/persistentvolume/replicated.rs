@@ -8,10 +8,13 @@ mod nodes;
 mod placement;
 mod replacement;
 mod settings;
+mod standbys;
 #[cfg(test)]
 mod tests;
 mod users;
 
-pub(crate) use self::{conversion::Converter, failover::Failover, placement::Provisioner};
+pub(crate) use self::{
+    conversion::Converter, failover::Failover, placement::Provisioner, standbys::Standbys,
+};
 
 const NAME: &str = "replicated-volume-controller";

@@ -11,7 +11,7 @@ use std::{future::pending, sync::Arc};
 use anyhow::{Context as _, Result};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
-use kontiki_api::{Object, local_volumes::PROVISIONER};
+use kontiki_api::{Object, local_volumes::PROVISIONER, taints};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::{EventRecorder, EventType, Informer, ListOptions, Regarding, Store};
 use kontiki_transfer::{File, Outcome, Task};
@@ -199,7 +199,12 @@ impl Controller {
         let (node, name) = content.file()?;
         let _permit = self.removals.acquire().await?;
         let Some(current) = self.current(content).await? else { return Ok(None) };
-        if !current.is_retained() && self.cx.client.find::<Node>("", node).await?.is_some() {
+        // A snapshot that was never taken must not wait for a lost node, since its volume may have
+        // failed over. That node removes an unfinished file by itself.
+        let is_untaken = current.volume().is_some() && !current.is_ready();
+        let may_have_file = |found: Node| !(is_untaken && taints::is_unreachable(&found));
+        if !current.is_retained() && self.cx.client.find("", node).await?.is_some_and(may_have_file)
+        {
             let task = Task::Remove(File::Snapshot(name.to_owned()));
             if let Err(error) = self.cx.nodes.run(node, task, &|_| {}).await {
                 let why = format!("{error:#}. If {node} is gone for good, delete its Node");

@@ -74,31 +74,34 @@ impl Files {
     }
 
     /// Makes the folder with the image of a local volume as its data, and then removes the image's
-    /// name. An interrupted call can be repeated.
+    /// name. An interrupted call can be repeated. The copy's history is named after its `pair`.
     pub fn take_image(
         &self,
         image: &Path,
-        history: NonZeroU64,
+        pair: NonZeroU64,
         check_room: CheckRoom,
     ) -> Result<(), Error> {
         let failed = || cannot(format!("make {} a copy", image.display()));
         if !self.data().try_exists().map_err(failed())? {
             // An administrator may have moved the data back, and left the rest.
             self.remove()?;
-            self.make(History::Begins(history), |next| {
+            self.make(History::Begins(pair), |next| {
                 fs::hard_link(image, next.data())?;
                 reserve_all(&next.data(), check_room)
             })?;
         }
-        let remove_name = || {
+        let check = || {
             if fs::metadata(image)?.ino() != fs::metadata(self.data())?.ino() {
                 let folder = self.0.display();
                 return Err(io::Error::other(format!("{folder} has other data; move it away")));
             }
-            fs::remove_file(image)?;
-            kontiki_base::fs::sync_directory(&image.with_file_name(""))
+            Ok(())
         };
-        remove_name().map_err(failed())
+        check().map_err(failed())?;
+        // Once the image's name is gone, only the pair tells this data from that of an earlier copy.
+        self.set_pair(pair.get())?;
+        fs::remove_file(image).map_err(failed())?;
+        kontiki_base::fs::sync_directory(&image.with_file_name("")).map_err(failed())
     }
 
     fn make(
@@ -295,5 +298,22 @@ mod tests {
         files.remove().unwrap();
         files.remove().unwrap();
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn pair_is_noted_only_if_the_copy_has_the_images_data() {
+        let root = tempfile::tempdir().unwrap();
+        let files = Files::new(root.path().join("pvc-1"));
+        let image = root.path().join("pvc-1.img");
+        let take = || files.take_image(&image, NonZeroU64::MIN, |_, _| Ok(()));
+        fs::create_dir(&files.0).unwrap();
+        fs::write(files.data(), "older").unwrap();
+        fs::write(&image, "newer").unwrap();
+        assert!(take().is_err() && image.exists() && files.pair() == 0);
+
+        fs::remove_file(files.data()).unwrap();
+        fs::hard_link(&image, files.data()).unwrap();
+        take().unwrap();
+        assert!(!image.exists() && files.pair() == 1);
     }
 }

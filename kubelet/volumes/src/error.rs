@@ -39,7 +39,7 @@ pub enum Error {
     )]
     DataMissing { name: String, file: String },
     #[error(
-        "{copy:?} is from before a restore, and another node may have a newer copy; move the newest to {file}, and the other copies away"
+        "{copy:?} is from before a restore, and another node may have a newer copy; copy the newest to this disk, rename it to {file} once it is complete, and move this copy away"
     )]
     CopyBeforeRestore { copy: PathBuf, file: String },
     #[error(

@@ -33,6 +33,19 @@ pub(crate) struct Converter {
     pub(super) generation: u64,
 }
 
+/// Why a volume stays local.
+enum Refusal {
+    /// This may only seem so, while a new copy counts twice.
+    NoRoom(String),
+    Other(String),
+}
+
+impl From<String> for Refusal {
+    fn from(reason: String) -> Refusal {
+        Refusal::Other(reason)
+    }
+}
+
 impl Converter {
     pub(crate) fn new(options: &Options) -> Converter {
         Converter { gate: options.replicated_volumes_gate.clone(), generation: options.generation }
@@ -44,9 +57,10 @@ impl Converter {
         cache: &ClusterCache,
         volume: &PersistentVolume,
         context: Context<'_>,
-    ) -> Result<PersistentVolume, String> {
+    ) -> Result<PersistentVolume, Refusal> {
         if !self.gate.is_open() {
-            return Err("replicated volumes need cluster version 6; see kontiki upgrade".to_owned());
+            let reason = "replicated volumes need cluster version 6; see kontiki upgrade";
+            return Err(reason.to_owned().into());
         }
         let name = local::node(volume).unwrap_or_default();
         let first = cache.nodes.get(&Key::new("", name)).map(|node| &**node);
@@ -54,7 +68,7 @@ impl Converter {
         let first = first.ok_or_else(|| format!("its node {name} can hold no copy"))?;
         let directory = first.annotation(DIRECTORY_ANNOTATION).unwrap_or_default();
         if volume.spec()["local"]["path"] != volume_path(directory, volume.name()).as_str() {
-            return Err(format!("its image is outside of the data folder of {name}"));
+            return Err(format!("its image is outside of the data folder of {name}").into());
         }
         let pod = pods_of(cache, volume).min_by_key(|pod| pod.uid());
         let size = nodes::bytes(volume.capacity());
@@ -62,10 +76,12 @@ impl Converter {
         // A new clone has no data of its own to lose, and the scheduler has found room for it.
         let has_room = Promised::new(cache, context.now).leaves_room(first, size);
         if !has_room && volume.annotation(REPLICATE) != Some(OF_CLONE) {
-            return Err(format!("its node {name} needs as much free room as the volume is large"));
+            let reason = format!("its node {name} needs as much free room as the volume is large");
+            return Err(Refusal::NoRoom(reason));
         }
         let wanted = Wanted { first, pod, owner: volume.uid(), size, replaced: None };
-        let second = nodes::choose(cache, &wanted, context.now).ok_or(nodes::NONE)?;
+        let second = nodes::choose(cache, &wanted, context.now);
+        let second = second.ok_or_else(|| Refusal::NoRoom(nodes::NONE.to_owned()))?;
         let class = cache.storage_classes.get(&Key::new("", volume.class()));
         let class = class.filter(|class| class.provisioner() == PROVISIONER);
         let settings = class.map_or(Ok(Settings::default()), |class| settings::read(class))?;
@@ -112,9 +128,15 @@ impl Controller for Converter {
         1
     }
 
-    fn wake(&self, _: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
-        if let Change::PersistentVolume(delta) = change {
-            keys.extend(delta.new.filter(|volume| is_asked(volume)).map(Key::from_object));
+    fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
+        match change {
+            Change::PersistentVolume(delta) => {
+                keys.extend(delta.new.filter(|volume| is_asked(volume)).map(Key::from_object));
+            }
+            Change::Node(delta) if delta.old.map(nodes::offer) != delta.new.map(nodes::offer) => {
+                self.all(cache, keys);
+            }
+            _ => {}
         }
     }
 
@@ -133,15 +155,19 @@ impl Controller for Converter {
         }
         let converted = match volume.annotation(READY_ANNOTATION) {
             Some(_) => self.converted(cache, volume, context),
-            None => Err("its node has not made it yet".to_owned()),
+            None => Err("its node has not made it yet".to_owned().into()),
         };
+        let promised = Promised::new(cache, context.now);
         let mut plan = Plan::default();
         match converted {
             Ok(updated) => {
                 let note = EventNote::normal(volume, "Replicated", "The volume gets a second copy");
                 plan.then(Action::update(volume, &updated).map(|action| action.note(note)));
             }
-            Err(reason) => {
+            Err(Refusal::NoRoom(_)) if promised.next_end.is_some() => {
+                plan.recheck(promised.recheck_after());
+            }
+            Err(Refusal::NoRoom(reason) | Refusal::Other(reason)) => {
                 let claim = volume.claim_ref().map(|claim| claim.key());
                 if let Some(claim) = claim.and_then(|key| cache.persistent_volume_claims.get(&key))
                 {
@@ -154,7 +180,7 @@ impl Controller for Converter {
                 }
                 // `kontiki volume replicate` prints this message as the reason.
                 plan.notes.push(EventNote::warning(volume, "NotReplicated", reason));
-                plan.recheck(nodes::SEARCH_INTERVAL);
+                plan.recheck(promised.recheck_after());
             }
         }
         plan

@@ -15,7 +15,6 @@ use kontiki_json::json;
 use kontiki_replication::{Record, Request, Side, Standby, StoredRecord};
 
 use super::{
-    moves,
     nodes::{is_cordoned, is_selected},
     replacement,
     users::{pods_of, volumes_of},
@@ -104,15 +103,6 @@ impl Controller for Failover {
             request_takeover(cache, volume, stored, context, &mut plan);
         }
         replace_pods(cache, volume, record, context, &mut plan);
-        if plan.is_idle() {
-            plan.then(moves::next(cache, volume, context));
-        }
-        if plan.is_idle() {
-            replacement::plan(cache, volume, context, &mut plan);
-        }
-        if plan.is_idle() {
-            plan.then(replacement::forget_former_node(volume));
-        }
         plan
     }
 }

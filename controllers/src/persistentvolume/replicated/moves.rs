@@ -5,20 +5,29 @@ use kontiki_json::json;
 use kontiki_replication::{CatchUp, Copies, Move, Request, StoredRecord};
 
 use super::{
-    nodes::{self, Wanted},
+    nodes::{self, Promised, Wanted},
     replacement::{is_alive, with_standby},
     users::pods_of,
 };
 use crate::{
-    action::{Action, Context, EventNote},
+    action::{Action, Context, EventNote, Plan},
     cluster_cache::{ClusterCache, Key, PersistentVolume},
 };
 
-pub(super) fn next(
+pub(super) fn plan(
     cache: &ClusterCache,
     volume: &PersistentVolume,
     context: Context<'_>,
-) -> Option<Action> {
+    plan: &mut Plan,
+) {
+    let is_moving = Move::read(volume).is_some_and(|wanted| !matches!(wanted, Move::Failed(_)));
+    if is_moving {
+        plan.then(next(cache, volume, context));
+        Promised::new(cache, context.now).next_end.into_iter().for_each(|end| plan.recheck(end));
+    }
+}
+
+fn next(cache: &ClusterCache, volume: &PersistentVolume, context: Context<'_>) -> Option<Action> {
     let Copies { writer, standby, catch_up, .. } = Copies::of(volume)?;
     let is_uncordoned = |name: &str| {
         cache.nodes.get(&Key::new("", name)).is_some_and(|node| !nodes::is_cordoned(node))
@@ -75,12 +84,17 @@ fn replace_standby(
         let refusal = || format!("node {name} can hold no copy, has no room, or is not ready");
         node(name)
             .filter(|node| nodes::takes_copy(cache, node, size, context.now))
-            .ok_or_else(refusal)?
+            .ok_or_else(refusal)
     } else {
         let pod = pods_of(cache, volume).min_by_key(|pod| pod.uid());
         let wanted = Wanted { first, pod, owner: volume.uid(), size, replaced: Some(volume) };
-        nodes::choose(cache, &wanted, context.now).ok_or(nodes::NONE)?
+        nodes::choose(cache, &wanted, context.now).ok_or_else(|| nodes::NONE.to_owned())
     };
+    // A new copy may count twice, and so hide room that there is.
+    if target.is_err() && Promised::new(cache, context.now).next_end.is_some() {
+        return Ok(None);
+    }
+    let target = target?;
     // Only a writer with a working disk reports on a standby that is behind.
     if copies.risk().is_some() && copies.catch_up.is_none() {
         return Ok(None);

@@ -17,14 +17,13 @@ use crate::{
     action::Context,
     cluster_cache::{CachedPod, ClusterCache, PersistentVolume},
     nodes,
+    persistentvolume::REMINDER,
 };
 
 pub(super) const NONE: &str =
     "no other node that can hold a copy is ready, is uncordoned and has room";
 /// A Node reports its room every ten seconds, and a new copy takes a moment to be made.
 const UNREPORTED_MAX: SignedDuration = SignedDuration::from_secs(30);
-/// How often a volume looks for room while there is none.
-pub(super) const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// A copy that needs a node.
@@ -56,32 +55,49 @@ pub(super) fn is_open(node: &Node) -> bool {
         && !is_cordoned(node)
 }
 
+/// Returns what of a Node decides whether it gets a new copy.
+pub(super) fn offer(node: &Node) -> (Option<u64>, bool) {
+    (room(node), is_open(node))
+}
+
 pub(super) fn is_cordoned(node: &Node) -> bool {
     node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true))
 }
 
 /// The bytes of the new copies of each node, which it may still report as free.
-pub(super) struct Promised<'a>(BTreeMap<&'a str, u64>);
+pub(super) struct Promised<'a> {
+    bytes: BTreeMap<&'a str, u64>,
+    /// The time until the oldest new copy no longer counts. Nothing wakes a volume for that.
+    pub next_end: Option<Duration>,
+}
 
 impl<'a> Promised<'a> {
     pub(super) fn new(cache: &'a ClusterCache, now: Timestamp) -> Promised<'a> {
-        let mut promised = BTreeMap::<&str, u64>::new();
+        let mut promised = Promised { bytes: BTreeMap::new(), next_end: None };
         for volume in cache.persistent_volumes.iter().map(|volume| &**volume) {
             let Some(stored) = StoredRecord::read(volume) else { continue };
-            let is_new = paired_at(volume, stored.record.pair)
-                .is_some_and(|time| now.duration_since(time).abs() < UNREPORTED_MAX);
+            let age = paired_at(volume, stored.record.pair).map(|time| now.duration_since(time));
+            let age = age.filter(|age| age.abs() < UNREPORTED_MAX);
+            let end = age.map(|age| (UNREPORTED_MAX - age).unsigned_abs());
+            promised.next_end = promised.next_end.into_iter().chain(end).min();
             let sides = [Side::First, Side::Second].into_iter();
-            let unmade = sides.filter(|side| is_new || stored.ports[*side as usize].is_none());
+            let unmade =
+                sides.filter(|side| end.is_some() || stored.ports[*side as usize].is_none());
             for node in unmade.filter_map(|side| side.node(volume)) {
-                let sum = promised.entry(node).or_default();
+                let sum = promised.bytes.entry(node).or_default();
                 *sum = sum.saturating_add(bytes(volume.capacity()));
             }
         }
-        Promised(promised)
+        promised
+    }
+
+    /// Returns when a volume that has found no room should look again, unless a Node changes.
+    pub(super) fn recheck_after(&self) -> Duration {
+        self.next_end.unwrap_or(REMINDER)
     }
 
     pub(super) fn leaves_room(&self, node: &Node, size: u64) -> bool {
-        let promised = self.0.get(node.name()).copied().unwrap_or_default();
+        let promised = self.bytes.get(node.name()).copied().unwrap_or_default();
         room(node).is_some_and(|room| size <= room.saturating_sub(promised))
     }
 }

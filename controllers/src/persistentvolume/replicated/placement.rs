@@ -80,11 +80,8 @@ impl Controller for Provisioner {
                 keys.extend(waiting.map(Key::from_object));
             }
             Change::StorageClass(_) => self.all(cache, keys),
-            Change::Node(delta) => {
-                let offer = |node: &Node| (room(node), nodes::is_open(node));
-                if delta.old.map(offer) != delta.new.map(offer) {
-                    self.all(cache, keys);
-                }
+            Change::Node(delta) if delta.old.map(nodes::offer) != delta.new.map(nodes::offer) => {
+                self.all(cache, keys);
             }
             _ => {}
         }
@@ -132,15 +129,18 @@ impl Controller for Provisioner {
         if room(&**first) < Some(nodes::bytes(claim.request())) {
             return local::choose_again(claim, format!("Node {name:?} has no room for the volume"));
         }
+        let promised = Promised::new(cache, context.now);
+        let without_room = |reason: &str| {
+            let mut plan = failed(claim, reason);
+            plan.recheck(promised.recheck_after());
+            plan
+        };
         // The scheduler would choose this node again, until it has counted its new copies.
-        if !Promised::new(cache, context.now).leaves_room(first, nodes::bytes(claim.request())) {
-            return without_room(
-                claim,
-                &format!("node {name} needs its room for other new volumes"),
-            );
+        if !promised.leaves_room(first, nodes::bytes(claim.request())) {
+            return without_room(&format!("node {name} needs its room for other new volumes"));
         }
         let Some(second) = second_node(cache, claim, first, context.now) else {
-            return without_room(claim, nodes::NONE);
+            return without_room(nodes::NONE);
         };
         local::create(claim, &self.new_volume(claim, class, [first, second], settings), PROVISIONER)
     }
@@ -181,13 +181,6 @@ fn failed(claim: &PersistentVolumeClaim, reason: &str) -> Plan {
     let mut plan = Plan::nothing(message.as_str());
     plan.notes.push(EventNote::warning(claim, "ProvisioningFailed", message));
     plan.recheck(REMINDER);
-    plan
-}
-
-/// Nothing wakes a claim when other new copies no longer count twice.
-fn without_room(claim: &PersistentVolumeClaim, reason: &str) -> Plan {
-    let mut plan = failed(claim, reason);
-    plan.recheck(nodes::SEARCH_INTERVAL);
     plan
 }
 

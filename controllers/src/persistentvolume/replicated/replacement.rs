@@ -23,6 +23,8 @@ use crate::{
 
 /// A machine that is only registered anew keeps its copy.
 const MISSING_MIN: Duration = local::QUARANTINE;
+/// How often a volume looks for a node while there is none.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) fn plan(
     cache: &ClusterCache,
@@ -58,7 +60,7 @@ pub(super) fn plan(
     let Some(target) = followed.or_else(|| nodes::choose(cache, &wanted, context.now)) else {
         let message = format!("No other node is ready and has room for a copy, and {reason}");
         plan.lasting.push(EventNote::warning(volume, "NoNodeForCopy", message));
-        plan.recheck(nodes::SEARCH_INTERVAL);
+        plan.recheck(SEARCH_INTERVAL);
         return;
     };
     let message = format!("A new copy is made on {}, because {reason}", target.name());
@@ -101,6 +103,8 @@ pub(super) fn with_standby(
     pair: u64,
 ) -> Option<PersistentVolume> {
     let stored = StoredRecord::read(volume)?;
+    // A writer that is still making its copy knows that copy by the present pair.
+    stored.ports[stored.record.writer as usize]?;
     let record = stored.record.with_new_standby(pair)?;
     let side = record.writer.other();
     let mut stored = stored.with_record(record);

@@ -8,7 +8,7 @@ use kontiki_api::{
 use kontiki_json::json;
 use kontiki_replication::{CatchUp, Copies, Move, Record, Request, Side, Standby, StoredRecord};
 
-use super::{Converter, Failover, Provisioner};
+use super::{Converter, Failover, Provisioner, Standbys};
 use crate::{
     VersionGate,
     action::Plan,
@@ -48,6 +48,8 @@ fn volume(name: &str, writer: Side, standby: Standby) -> String {
 }
 
 fn volume_with(name: &str, stored: &StoredRecord, second: &str) -> String {
+    let mut stored = stored.clone();
+    stored.ports[stored.record.writer as usize] = Some(1);
     let second = format!("copy.kontiki.dev/{second}");
     let metadata = json!({
         "annotations": {RECORD: stored.encode_next()},
@@ -67,7 +69,10 @@ fn provision(fake: &Fake, claim: &str, is_allowed: bool) -> Plan {
 fn fail_over(fake: &Fake, seconds: u64) -> Plan {
     let now = fake.moment();
     let later = Moment { instant: now.instant + Duration::from_secs(seconds), ..now };
-    Failover.plan(&fake.cache, &Key::new("", "data"), context_at(later))
+    let plan =
+        |queue: &dyn Controller| queue.plan(&fake.cache, &Key::new("", "data"), context_at(later));
+    let urgent = plan(&Failover);
+    if urgent.is_idle() && urgent.lasting.is_empty() { plan(&Standbys) } else { urgent }
 }
 
 #[test]
@@ -240,6 +245,12 @@ fn standby_is_replaced_only_beside_a_live_writer_and_if_a_node_has_room() {
 }
 
 #[test]
+fn standby_is_not_replaced_before_the_writer_has_its_copy() {
+    let volume = volume_with("data", &overdue(), "n2").replace("[1,2]", "[null,2]");
+    assert!(fail_over(&Fake::new(&format!("{}\n{volume}", three_holders())), 60).is_idle());
+}
+
+#[test]
 fn standby_follows_the_newer_copy_of_a_sibling_once_that_is_ready() {
     for (standby, pair, expected) in
         [(Standby::Ready, 9, true), (Standby::NotReady, 9, false), (Standby::Ready, 1, false)]
@@ -290,6 +301,16 @@ fn move_replaces_the_standby_or_hands_over_and_then_ends() {
         assert_eq!(found, (standby, request, left), "{wanted:?}");
         assert!(fail_over(&fake, 0).is_idle(), "{wanted:?}");
     }
+}
+
+#[test]
+fn move_without_room_waits_until_a_new_copy_no_longer_counts_twice() {
+    let mut stored = StoredRecord::new(0);
+    stored.record.standby = Standby::Ready;
+    stored.record.pair = context().now.as_microsecond().unsigned_abs() - 20_000_000;
+    let plan = fail_over(&moving(&stored, &Move::Standby("n4".to_owned())), 0);
+    assert!(plan.is_idle());
+    assert_eq!(plan.recheck_after, Some(Duration::from_secs(10)));
 }
 
 #[test]

@@ -19,8 +19,8 @@ use super::{
 };
 use crate::{moves::pods, objects};
 
-/// How long the leader has to choose the other node.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// How long the leader has to answer. For half a minute it may wait for the room of other new copies.
+const ANSWER_MAX: Duration = Duration::from_secs(45);
 
 #[derive(Args, Debug)]
 pub struct Replicate {
@@ -78,21 +78,30 @@ async fn convert(client: &Client, volume: &PersistentVolume) -> Result<Persisten
         let patch = json!({"metadata": {"uid": volume.uid(), "annotations": {REPLICATE: value}}});
         anyhow::Ok(client.patch::<PersistentVolume>(&key, Patch::Merge(patch)).await?.object)
     };
-    let mut latest = ask(json!("true")).await?;
+    let former = newest_refusal(client, volume).await.unwrap_or_default();
+    ask(json!("true")).await?;
     let deadline = Instant::now() + ANSWER_MAX;
-    while Copies::of(&latest).is_none() && Instant::now() < deadline {
+    while Instant::now() < deadline {
         sleep(INTERVAL).await;
-        latest = client.get("", volume.name()).await.unwrap_or(latest);
+        let latest = client.get::<PersistentVolume>("", volume.name()).await;
+        if latest.is_ok_and(|latest| Copies::of(&latest).is_some())
+            || newest_refusal(client, volume).await.is_ok_and(|newest| newest != former)
+        {
+            break;
+        }
     }
     let latest = ask(Value::Null).await?;
     if Copies::of(&latest).is_some() {
         return Ok(latest);
     }
-    let fields = format!("involvedObject.uid={},reason=NotReplicated", volume.uid());
-    let events = client.list::<Event>(&ListOptions::default().fields(&fields)).await?.items;
-    let newest = events.into_iter().max_by_key(|event| event.last_timestamp.clone().map(|at| at.0));
-    let reason = newest.and_then(|event| event.message);
+    let reason = newest_refusal(client, volume).await?.and_then(|event| event.message);
     let reason =
         reason.as_deref().unwrap_or("the leader has not answered; it may be of an older release");
     bail!("volume {} stays local: {}", volume.name(), render::printable(reason))
+}
+
+async fn newest_refusal(client: &Client, volume: &PersistentVolume) -> Result<Option<Event>> {
+    let fields = format!("involvedObject.uid={},reason=NotReplicated", volume.uid());
+    let events = client.list::<Event>(&ListOptions::default().fields(&fields)).await?.items;
+    Ok(events.into_iter().max_by_key(|event| event.last_timestamp.clone().map(|at| at.0)))
 }

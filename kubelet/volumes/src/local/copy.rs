@@ -1,11 +1,13 @@
 //! A consistent copy of an image, with a short pause of its writers.
 
+mod free;
 mod pass;
 mod unchanged;
 
 use std::{
     fs::{self, File},
     io, mem,
+    ops::Range,
     os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::{
@@ -104,7 +106,8 @@ impl Prepared {
         let only_copy = manager.local_volumes.copies.lock(volume).await;
         let original = Original::find(manager, volume).await?;
         let file = original.image.file.clone();
-        let may_share = original.may_share_blocks();
+        // A replicated volume must keep its own blocks, so that a full disk cannot stall it.
+        let may_share = !original.is_replicated();
         let directory = manager.options.paths.local_volumes().join(TEMPORARY);
         let (files, temporary, has_reflinks) =
             in_background(move || open(&file, directory, may_share)).await?;
@@ -130,7 +133,7 @@ impl Prepared {
 
     async fn copy_ahead(&mut self) -> io::Result<()> {
         self.recorded = self.record_files().await?;
-        pass::run(&self.files, Vec::new(), 1).await?;
+        pass::run(&self.files, self.skipped(&[]).await, 1).await?;
         // The copy is synced now, so that its writeback does not prolong the freeze.
         let files = self.files.clone();
         in_background(move || files.copy.sync_data()).await?;
@@ -147,14 +150,15 @@ impl Prepared {
     async fn catch_up(&mut self) -> io::Result<()> {
         self.forget_changed_files().await?;
         let started = Instant::now();
-        pass::run(&self.files, unchanged::ranges(&self.recorded), 1).await?;
+        pass::run(&self.files, self.skipped(&self.recorded).await, 1).await?;
         let was_quick = started.elapsed() < PAUSE_MAX / 2;
         let has_more_to_read = self.forget_changed_files().await?;
         if was_quick && !has_more_to_read {
             return Ok(());
         }
         // Only a trial run shows how much additional threads help on this disk.
-        let trial = pass::run(&self.files, unchanged::ranges(&self.recorded), pass::all_threads());
+        let skipped = self.skipped(&self.recorded).await;
+        let trial = pass::run(&self.files, skipped, pass::all_threads());
         if let Ok(outcome) = timeout(PAUSE_MAX, trial).await {
             return outcome;
         }
@@ -163,6 +167,23 @@ impl Prepared {
             return Ok(());
         }
         Err(freeze::too_long("the volume was not frozen, because a trial took more than"))
+    }
+
+    /// Returns the ranges that a pass before the freeze need not read.
+    async fn skipped(&self, unchanged: &[Entry]) -> Vec<Range<u64>> {
+        // The volume's lock is held, because an unmount would fail while its root is open.
+        let _lock = self.manager.local_volumes.lock(&self.volume).lock_owned().await;
+        unchanged::ranges(unchanged, self.free_ranges().await)
+    }
+
+    /// Returns the unused ranges of a replicated volume. Those of a local one are holes already.
+    async fn free_ranges(&self) -> Vec<Range<u64>> {
+        if !self.original.is_replicated() || self.original.image.mount_point.is_none() {
+            return Vec::new();
+        }
+        let file = self.original.image.file.clone();
+        // Without an answer, as for a volume that is not mounted, all blocks are compared.
+        in_background(move || free::ranges(Mounted::open(&file)?)).await.unwrap_or_default()
     }
 
     /// Makes later passes compare the large files that have changed. Returns whether any file has
@@ -224,7 +245,7 @@ impl Prepared {
         let recorded = mem::take(&mut self.recorded);
         let (_lock, device) = self.lock_and_flush().await?;
         let Some(device) = device else {
-            self.copy_rest(&[]).await?;
+            self.copy_rest(Vec::new()).await?;
             self.original.check()?;
             return Ok(self.temporary);
         };
@@ -249,16 +270,17 @@ impl Prepared {
             }
             Ok(recorded)
         });
-        self.copy_rest(&confirmed.await?).await
+        let confirmed = confirmed.await?;
+        self.copy_rest(unchanged::ranges(&confirmed, self.free_ranges().await)).await
     }
 
-    async fn copy_rest(&self, skipped: &[Entry]) -> io::Result<()> {
+    async fn copy_rest(&self, skipped: Vec<Range<u64>>) -> io::Result<()> {
         let files = self.files.clone();
         let clone = move || Ok(ioctl_ficlone(&files.copy, &files.image).is_ok());
         if self.has_reflinks && in_background(clone).await? {
             return Ok(());
         }
-        pass::run(&self.files, unchanged::ranges(skipped), pass::all_threads()).await
+        pass::run(&self.files, skipped, pass::all_threads()).await
     }
 }
 

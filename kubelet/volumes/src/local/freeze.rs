@@ -126,7 +126,7 @@ pub(super) async fn during<T>(
 /// Returns the error for a copy that would pause writers for too long. The message gives the time
 /// limit after `what_happened`.
 pub(super) fn too_long(what_happened: &str) -> io::Error {
-    let remedy = "stop the pod for the copy, or keep the node's data on XFS or Btrfs";
+    let remedy = "stop the pod for the copy, or, if the volume is not replicated, keep the node's data on XFS or Btrfs";
     PauseTooLong::new(&format!("{what_happened} {PAUSE_MAX:?}; {remedy}")).into()
 }
 

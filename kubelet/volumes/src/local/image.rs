@@ -13,7 +13,7 @@ use std::{
 };
 
 use rustix::{
-    fs::{CWD, FsWord, RenameFlags, renameat_with},
+    fs::{CWD, FsWord, Mode, OFlags, RenameFlags, renameat_with},
     io::Errno,
 };
 
@@ -110,27 +110,8 @@ impl Image {
         Ok(in_background(move || filesystem::is_mount_point(&path)).await?)
     }
 
-    /// Runs `e2fsck` before a mount. If `e2fsck` is too old for the file system's features, the
-    /// check is skipped unless the superblock records errors. Skipping is safe, because the kernel
-    /// replays the journal and rejects unknown features itself.
-    async fn check_before_mount(&self, device: &Path) -> Result<(), Error> {
-        let error = match check(device, &["-p"]).await {
-            Err(Error::Program(error)) if e2fsprogs::classify(&error) == Some(Failure::TooOld) => {
-                error
-            }
-            outcome => return outcome,
-        };
-        let file = self.file.clone();
-        if in_background(move || has_errors(&File::open(file)?)).await? {
-            return Err(error.into());
-        }
-        let file = self.file.display();
-        tracing::warn!("mounting {file} without a check; install e2fsprogs 1.47 or later: {error}");
-        Ok(())
-    }
-
     async fn mount(&self, device: &Path, mount_point: &Path) -> Result<(), Error> {
-        self.check_before_mount(device).await?;
+        check_before_mount(device).await?;
         let path = mount_point.to_owned();
         in_background(move || fs::create_dir_all(path)).await?;
         // With `discard`, deleted files free space on the node's disk.
@@ -347,6 +328,31 @@ fn has_errors(image: &File) -> io::Result<bool> {
     let mut state = [0; 2];
     image.read_exact_at(&mut state, STATE_OFFSET)?;
     Ok(u16::from_le_bytes(state) & ERROR_FLAG != 0)
+}
+
+/// Returns whether a file system has a device, even one that has left the table of mounts.
+pub(crate) fn is_claimed(device: &Path) -> io::Result<bool> {
+    match rustix::fs::open(device, OFlags::EXCL | OFlags::CLOEXEC, Mode::empty()) {
+        Err(Errno::BUSY) => Ok(true),
+        opened => Ok(opened.map(|_| false)?),
+    }
+}
+
+/// Runs `e2fsck` before a mount. If `e2fsck` is too old for the file system's features, the check is
+/// skipped unless the superblock records errors. Skipping is safe, because the kernel replays the
+/// journal and rejects unknown features itself.
+pub(crate) async fn check_before_mount(device: &Path) -> Result<(), Error> {
+    let error = match check(device, &["-p"]).await {
+        Err(Error::Program(error)) if e2fsprogs::classify(&error) == Some(Failure::TooOld) => error,
+        outcome => return outcome,
+    };
+    let read = device.to_owned();
+    if in_background(move || has_errors(&File::open(read)?)).await? {
+        return Err(error.into());
+    }
+    let device = device.display();
+    tracing::warn!("mounting {device} without a check; install e2fsprogs 1.47 or later: {error}");
+    Ok(())
 }
 
 /// Runs `e2fsck`, for example to repair damage from a power failure. Corrected errors and a busy

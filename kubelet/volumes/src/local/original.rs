@@ -7,12 +7,13 @@ use std::{
 };
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use rustix::{
-    fs::{Mode, OFlags},
-    io::Errno,
-};
 
-use super::{image::Image, location, mounted::Mounted, plan, sync};
+use super::{
+    image::{self, Image},
+    location,
+    mounted::Mounted,
+    plan, sync,
+};
 use crate::{VolumeManager, gate::Tenure, in_background};
 
 pub(super) struct Original {
@@ -41,9 +42,8 @@ impl Original {
         Ok(Original { image: sync::image_of(&found), tenure: None })
     }
 
-    /// A replicated volume must keep its own blocks, so that a full disk cannot stall it.
-    pub(super) fn may_share_blocks(&self) -> bool {
-        self.tenure.is_none()
+    pub(super) fn is_replicated(&self) -> bool {
+        self.tenure.is_some()
     }
 
     /// Returns the device through which the file may be written. Call this with the volume's lock.
@@ -88,10 +88,10 @@ fn has_file_system(data: &Path, device: &Path) -> io::Result<bool> {
     if Mounted::find_copy(data)?.is_some() {
         return Ok(true);
     }
-    match rustix::fs::open(device, OFlags::EXCL | OFlags::CLOEXEC, Mode::empty()) {
-        Err(Errno::BUSY) => Err(io::Error::other("a pod of the volume is ending; try again")),
-        opened => Ok(opened.map(|_| false)?),
+    if image::is_claimed(device)? {
+        return Err(io::Error::other("a pod of the volume is ending; try again"));
     }
+    Ok(false)
 }
 
 pub(super) fn data_of_copy(manager: &VolumeManager, name: &str) -> PathBuf {

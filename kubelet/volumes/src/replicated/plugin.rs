@@ -141,11 +141,14 @@ async fn mount(
     let name = volume.spec_name();
     let is_new = !Snapshot::read(manager, name).await?.stored.is_formatted;
     let read = device.to_owned();
+    // Another pod of the claim may have the file system, which this one then shares.
+    let is_mounted = in_background(move || image::is_claimed(&read)).await?;
+    let read = device.to_owned();
     // A record from a backup may call a volume new that has data.
     if is_new && !in_background(move || has_file_system(&read)).await? {
         program::run_to_end("mkfs.ext4", &image::format_arguments(device)).await?;
-    } else {
-        image::check(device, &["-p"]).await?;
+    } else if !is_mounted {
+        image::check_before_mount(device).await?;
     }
     tokio::fs::create_dir_all(path).await?;
     let spec = volume.persistent_volume().and_then(|found| found.spec.as_ref());

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The chunk size. Two chunks fit into the cache of one CPU core.
-const CHUNK: u64 = 256 << 10;
+pub(super) const CHUNK: u64 = 256 << 10;
 const PIECE: usize = 32 << 10;
 const THREADS_MAX: usize = 8;
 

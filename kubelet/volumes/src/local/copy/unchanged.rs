@@ -77,9 +77,10 @@ pub(super) fn confirm(root: &Mounted, entries: &mut Vec<Entry>) {
     entries.retain(|entry| read(root, &entry.path, &mut budget).is_ok_and(|now| now == *entry));
 }
 
-/// Returns the extents of all entries, sorted and with adjacent ranges merged.
-pub(super) fn ranges(entries: &[Entry]) -> Vec<Range<u64>> {
-    let mut all: Vec<Range<u64>> = entries.iter().flat_map(|entry| entry.extents.clone()).collect();
+/// Returns the extents of all entries and the `others`, sorted and with adjacent ranges merged.
+pub(super) fn ranges(entries: &[Entry], others: Vec<Range<u64>>) -> Vec<Range<u64>> {
+    let mut all = others;
+    all.extend(entries.iter().flat_map(|entry| entry.extents.clone()));
     all.sort_unstable_by_key(|range| range.start);
     all.dedup_by(|next, last| {
         let touches = next.start <= last.end;
@@ -161,6 +162,6 @@ mod tests {
     fn extents_are_joined_but_gaps_stay() {
         let entry = |extents| Entry { path: PathBuf::new(), inode: 1, ctime: (0, 0), extents };
         let entries = [entry(vec![9..12, 0..4]), entry(vec![4..8, 9..12, 5..6])];
-        assert_eq!(ranges(&entries), [0..8, 9..12]);
+        assert_eq!(ranges(&entries, vec![20..22, 12..14]), [0..8, 9..14, 20..22]);
     }
 }

@@ -39,6 +39,11 @@ impl Keeper<'_> {
             let files = self.files.clone();
             blocking(move || files.ensure(size, history, space::check)).await?;
         } else if record.is_standby(snapshot.side) {
+            // Until a converted volume has its data, an administrator may need this node's files.
+            if snapshot.stored.ports[record.writer as usize].is_none() {
+                self.paused_until = Instant::now() + IMAGE_INTERVAL;
+                return Ok(());
+            }
             // The node may have had a copy before, whose history DRBD could refuse as unrelated.
             self.calls.refuse();
             self.close().await?;
@@ -87,17 +92,14 @@ impl Keeper<'_> {
             }
             let number = NonZeroU64::new(pair).unwrap_or(NonZeroU64::MIN);
             let files = self.files.clone();
-            // The pair comes first, because it tells a later attempt that the image was taken.
-            blocking(move || files.set_pair(pair)).await?;
-            self.pair = pair;
-            let files = self.files.clone();
             blocking(move || files.take_image(&image.file, number, space::check)).await?;
         } else if snapshot.stored.record.is_writer(snapshot.side) {
             let file = image.file.display().to_string();
             if !tokio::fs::try_exists(self.files.data()).await? {
                 return Err(Error::DataMissing { name: self.name.clone(), file });
             }
-            if self.pair != pair {
+            let files = self.files.clone();
+            if blocking(move || Ok(files.pair())).await? != pair {
                 return Err(Error::CopyBeforeRestore { copy: self.files.data(), file });
             }
         }
