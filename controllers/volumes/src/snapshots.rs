@@ -199,12 +199,11 @@ impl Controller {
         let (node, name) = content.file()?;
         let _permit = self.removals.acquire().await?;
         let Some(current) = self.current(content).await? else { return Ok(None) };
-        // A snapshot that was never taken must not wait for a lost node, since its volume may have
-        // failed over. That node removes an unfinished file by itself.
-        let is_untaken = current.volume().is_some() && !current.is_ready();
-        let may_have_file = |found: Node| !(is_untaken && taints::is_unreachable(&found));
-        if !current.is_retained() && self.cx.client.find("", node).await?.is_some_and(may_have_file)
-        {
+        let found = self.cx.client.find::<Node>("", node).await?.filter(|_| !current.is_retained());
+        if found.as_ref().is_some_and(taints::is_unreachable) && self.is_replaced(&current).await? {
+            let why = format!("The snapshot is taken anew, and may leave a file {name} on {node}");
+            self.warn(content, "SnapshotNodeLost", &why);
+        } else if found.is_some() {
             let task = Task::Remove(File::Snapshot(name.to_owned()));
             if let Err(error) = self.cx.nodes.run(node, task, &|_| {}).await {
                 let why = format!("{error:#}. If {node} is gone for good, delete its Node");
@@ -213,6 +212,16 @@ impl Controller {
             }
         }
         Ok(Write::remove_finalizers(&current, &[CONTENT_FINALIZER]))
+    }
+
+    /// Returns whether a VolumeSnapshot waits for another content, as after a takeover.
+    async fn is_replaced(&self, content: &Content) -> Result<bool> {
+        if content.volume().is_none() || content.is_ready() {
+            return Ok(false);
+        }
+        let [namespace, name] = ["namespace", "name"].map(|field| content.reference(field));
+        let snapshot = self.cx.client.find::<Snapshot>(namespace, name).await?;
+        Ok(snapshot.is_some_and(|found| content.is_bound_to(&found) && !found.is_deleting()))
     }
 
     /// Fetches the current version of an object, because a retried step still holds the version

@@ -70,6 +70,12 @@ fn provision(api: &FakeApi, name: &str, mode: &str, size: &str) {
     );
 }
 
+/// Provisions a file system, and returns the `volumes` of a pod that uses it.
+fn claimed(api: &FakeApi, name: &str) -> Value {
+    provision(api, name, "Filesystem", "64Mi");
+    json!([{"name": "data", "persistentVolumeClaim": {"claimName": name}}])
+}
+
 /// Attaches a volume as the attach-detach controller and an external-attacher do, once the node
 /// says that it is in use.
 async fn attach(api: &FakeApi, node: &str, volume: &str) {
@@ -124,8 +130,7 @@ async fn csi_volume_is_staged_and_removed_over_a_restart() {
     let api = node.api.clone();
     let (driver, tasks) = serve(&node, |_| {});
     driver.faults().add("NodeStageVolume", Fault::Error(tonic::Code::Internal));
-    provision(&api, "v1", "Filesystem", "64Mi");
-    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v1"}}]);
+    let claim = claimed(&api, "v1");
     let path = pod(&node, "default", "web", web(&claim));
     attach(&api, "csi", "v1").await;
     let running = api.wait("the pod to be ready", |api| ready(api, &path)).await;
@@ -176,8 +181,7 @@ async fn waiting_pod_starts_when_its_driver_turns_out_to_need_no_attachment() {
     let node = TestNode::start("late").await;
     let api = node.api.clone();
     let (_driver, tasks) = serve(&node, |_| {});
-    provision(&api, "v5", "Filesystem", "64Mi");
-    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v5"}}]);
+    let claim = claimed(&api, "v5");
     let path = pod(&node, "default", "web", web(&claim));
     let is_in_use = |api: &FakeApi| {
         api.get("/api/v1/nodes/late").unwrap()["status"]["volumesInUse"].get(0).is_some()
@@ -198,8 +202,7 @@ async fn volume_is_staged_again_after_a_failed_unstage() {
     let api = node.api.clone();
     policy(&api, &json!({"attachRequired": false, "fsGroupPolicy": "File"}));
     let (driver, tasks) = serve(&node, |_| {});
-    provision(&api, "v3", "Filesystem", "64Mi");
-    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v3"}}]);
+    let claim = claimed(&api, "v3");
     let first = pod(&node, "default", "first", web(&claim));
     api.wait("the first pod to be ready", |api| ready(api, &first)).await;
     let count = |call: &str| steps(&driver).iter().filter(|seen| *seen == call).count();
@@ -235,8 +238,7 @@ async fn pod_goes_although_its_volume_is_unstaged_only_later() {
     let api = node.api.clone();
     policy(&api, &json!({"attachRequired": false, "fsGroupPolicy": "File"}));
     let (driver, tasks) = serve(&node, |_| {});
-    provision(&api, "v6", "Filesystem", "64Mi");
-    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v6"}}]);
+    let claim = claimed(&api, "v6");
     let only = pod(&node, "default", "only", web(&claim));
     api.wait("the pod to be ready", |api| ready(api, &only)).await;
     for _ in 0..100 {
@@ -259,8 +261,7 @@ async fn refusal_to_unstage_counts_only_while_the_staging_is_of_this_boot_or_mou
     let api = node.api.clone();
     policy(&api, &json!({"attachRequired": false, "fsGroupPolicy": "File"}));
     let (driver, tasks) = serve(&node, |_| {});
-    provision(&api, "v7", "Filesystem", "64Mi");
-    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v7"}}]);
+    let claim = claimed(&api, "v7");
     let only = pod(&node, "default", "only", web(&claim));
     api.wait("the pod to be ready", |api| ready(api, &only)).await;
     for _ in 0..100 {
@@ -285,8 +286,7 @@ async fn failed_stage_leaves_a_volume_that_is_in_use() {
     let api = node.api.clone();
     policy(&api, &json!({"attachRequired": false, "fsGroupPolicy": "File"}));
     let (driver, tasks) = serve(&node, |_| {});
-    provision(&api, "v4", "Filesystem", "64Mi");
-    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v4"}}]);
+    let claim = claimed(&api, "v4");
     let first = pod(&node, "default", "first", web(&claim));
     api.wait("the first pod to be ready", |api| ready(api, &first)).await;
     // The next kubelet does not know that the volume is staged.
@@ -316,8 +316,7 @@ async fn pod_starts_although_its_driver_died_in_the_middle() {
     policy(&api, &json!({"attachRequired": false, "fsGroupPolicy": "File"}));
     let (driver, tasks) = serve(&node, |options| options.no_staging = true);
     driver.faults().add("NodePublishVolume", Fault::Late(Duration::from_secs(600)));
-    provision(&api, "v2", "Filesystem", "64Mi");
-    let claim = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "v2"}}]);
+    let claim = claimed(&api, "v2");
     let path = pod(&node, "default", "web", web(&claim));
     let published = || steps(&driver) == ["NodePublishVolume v2"];
     node.eventually("the first call", async || published()).await;

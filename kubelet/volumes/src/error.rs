@@ -39,7 +39,7 @@ pub enum Error {
     )]
     DataMissing { name: String, file: String },
     #[error(
-        "{copy:?} is from before a restore, and another node may have a newer copy; copy the newest to this disk, rename it to {file} once it is complete, and move this copy away"
+        "{copy:?} is from before a restore, and another node may have a newer copy; move this folder away, copy the newest file `data` to this disk, and rename it to {file} once it is complete"
     )]
     CopyBeforeRestore { copy: PathBuf, file: String },
     #[error(

@@ -33,19 +33,6 @@ pub(crate) struct Converter {
     pub(super) generation: u64,
 }
 
-/// Why a volume stays local.
-enum Refusal {
-    /// This may only seem so, while a new copy counts twice.
-    NoRoom(String),
-    Other(String),
-}
-
-impl From<String> for Refusal {
-    fn from(reason: String) -> Refusal {
-        Refusal::Other(reason)
-    }
-}
-
 impl Converter {
     pub(crate) fn new(options: &Options) -> Converter {
         Converter { gate: options.replicated_volumes_gate.clone(), generation: options.generation }
@@ -57,10 +44,12 @@ impl Converter {
         cache: &ClusterCache,
         volume: &PersistentVolume,
         context: Context<'_>,
-    ) -> Result<PersistentVolume, Refusal> {
+    ) -> Result<PersistentVolume, String> {
+        if volume.annotation(READY_ANNOTATION).is_none() {
+            return Err("its node has not made it yet".to_owned());
+        }
         if !self.gate.is_open() {
-            let reason = "replicated volumes need cluster version 6; see kontiki upgrade";
-            return Err(reason.to_owned().into());
+            return Err("replicated volumes need cluster version 6; see kontiki upgrade".to_owned());
         }
         let name = local::node(volume).unwrap_or_default();
         let first = cache.nodes.get(&Key::new("", name)).map(|node| &**node);
@@ -68,7 +57,7 @@ impl Converter {
         let first = first.ok_or_else(|| format!("its node {name} can hold no copy"))?;
         let directory = first.annotation(DIRECTORY_ANNOTATION).unwrap_or_default();
         if volume.spec()["local"]["path"] != volume_path(directory, volume.name()).as_str() {
-            return Err(format!("its image is outside of the data folder of {name}").into());
+            return Err(format!("its image is outside of the data folder of {name}"));
         }
         let pod = pods_of(cache, volume).min_by_key(|pod| pod.uid());
         let size = nodes::bytes(volume.capacity());
@@ -76,12 +65,10 @@ impl Converter {
         // A new clone has no data of its own to lose, and the scheduler has found room for it.
         let has_room = Promised::new(cache, context.now).leaves_room(first, size);
         if !has_room && volume.annotation(REPLICATE) != Some(OF_CLONE) {
-            let reason = format!("its node {name} needs as much free room as the volume is large");
-            return Err(Refusal::NoRoom(reason));
+            return Err(format!("its node {name} needs as much free room as the volume is large"));
         }
         let wanted = Wanted { first, pod, owner: volume.uid(), size, replaced: None };
-        let second = nodes::choose(cache, &wanted, context.now);
-        let second = second.ok_or_else(|| Refusal::NoRoom(nodes::NONE.to_owned()))?;
+        let second = nodes::choose(cache, &wanted, context.now).ok_or(nodes::NONE)?;
         let class = cache.storage_classes.get(&Key::new("", volume.class()));
         let class = class.filter(|class| class.provisioner() == PROVISIONER);
         let settings = class.map_or(Ok(Settings::default()), |class| settings::read(class))?;
@@ -153,21 +140,18 @@ impl Controller for Converter {
         if volume.annotation(SOURCE).or(volume.annotation(MOVE)).is_some() {
             return Plan::nothing("it waits for its data");
         }
-        let converted = match volume.annotation(READY_ANNOTATION) {
-            Some(_) => self.converted(cache, volume, context),
-            None => Err("its node has not made it yet".to_owned().into()),
-        };
+        let later = Context { now: nodes::all_reported(context.now), ..context };
         let promised = Promised::new(cache, context.now);
         let mut plan = Plan::default();
-        match converted {
+        match self.converted(cache, volume, context) {
             Ok(updated) => {
                 let note = EventNote::normal(volume, "Replicated", "The volume gets a second copy");
                 plan.then(Action::update(volume, &updated).map(|action| action.note(note)));
             }
-            Err(Refusal::NoRoom(_)) if promised.next_end.is_some() => {
+            Err(_) if self.converted(cache, volume, later).is_ok() => {
                 plan.recheck(promised.recheck_after());
             }
-            Err(Refusal::NoRoom(reason) | Refusal::Other(reason)) => {
+            Err(reason) => {
                 let claim = volume.claim_ref().map(|claim| claim.key());
                 if let Some(claim) = claim.and_then(|key| cache.persistent_volume_claims.get(&key))
                 {

@@ -23,7 +23,7 @@ pub(super) fn plan(
     let is_moving = Move::read(volume).is_some_and(|wanted| !matches!(wanted, Move::Failed(_)));
     if is_moving {
         plan.then(next(cache, volume, context));
-        Promised::new(cache, context.now).next_end.into_iter().for_each(|end| plan.recheck(end));
+        plan.recheck(Promised::new(cache, context.now).recheck_after());
     }
 }
 
@@ -68,7 +68,7 @@ fn request_handover(volume: &PersistentVolume) -> Option<Action> {
 }
 
 /// Gives the standby's place to the named node, or else to any. Returns no action while the
-/// standby may be needed, and fails with the reason if there is no such node.
+/// standby may be needed or room counts twice, and fails with the reason if there is no such node.
 fn replace_standby(
     cache: &ClusterCache,
     volume: &PersistentVolume,
@@ -80,21 +80,19 @@ fn replace_standby(
     let first = node(copies.writer).filter(|node| is_alive(node));
     let first = first.ok_or_else(|| format!("node {} is not ready", copies.writer))?;
     let size = nodes::bytes(volume.capacity());
-    let target = if let Some(name) = named {
-        let refusal = || format!("node {name} can hold no copy, has no room, or is not ready");
-        node(name)
-            .filter(|node| nodes::takes_copy(cache, node, size, context.now))
-            .ok_or_else(refusal)
-    } else {
-        let pod = pods_of(cache, volume).min_by_key(|pod| pod.uid());
-        let wanted = Wanted { first, pod, owner: volume.uid(), size, replaced: Some(volume) };
-        nodes::choose(cache, &wanted, context.now).ok_or_else(|| nodes::NONE.to_owned())
+    let find_target = |now| {
+        if let Some(name) = named {
+            let refusal = || format!("node {name} can hold no copy, has no room, or is not ready");
+            node(name).filter(|node| nodes::takes_copy(cache, node, size, now)).ok_or_else(refusal)
+        } else {
+            let pod = pods_of(cache, volume).min_by_key(|pod| pod.uid());
+            let wanted = Wanted { first, pod, owner: volume.uid(), size, replaced: Some(volume) };
+            nodes::choose(cache, &wanted, now).ok_or_else(|| nodes::NONE.to_owned())
+        }
     };
-    // A new copy may count twice, and so hide room that there is.
-    if target.is_err() && Promised::new(cache, context.now).next_end.is_some() {
-        return Ok(None);
-    }
-    let target = target?;
+    let Ok(target) = find_target(context.now) else {
+        return find_target(nodes::all_reported(context.now)).map(|_| None);
+    };
     // Only a writer with a working disk reports on a standby that is behind.
     if copies.risk().is_some() && copies.catch_up.is_none() {
         return Ok(None);

@@ -68,7 +68,7 @@ pub(super) fn is_cordoned(node: &Node) -> bool {
 pub(super) struct Promised<'a> {
     bytes: BTreeMap<&'a str, u64>,
     /// The time until the oldest new copy no longer counts. Nothing wakes a volume for that.
-    pub next_end: Option<Duration>,
+    next_end: Option<Duration>,
 }
 
 impl<'a> Promised<'a> {
@@ -93,13 +93,20 @@ impl<'a> Promised<'a> {
 
     /// Returns when a volume that has found no room should look again, unless a Node changes.
     pub(super) fn recheck_after(&self) -> Duration {
-        self.next_end.unwrap_or(REMINDER)
+        // A copy that is still unmade stops counting when its volume is deleted.
+        let interval = if self.bytes.is_empty() { REMINDER } else { UNREPORTED_MAX.unsigned_abs() };
+        self.next_end.unwrap_or(interval)
     }
 
     pub(super) fn leaves_room(&self, node: &Node, size: u64) -> bool {
         let promised = self.bytes.get(node.name()).copied().unwrap_or_default();
         room(node).is_some_and(|room| size <= room.saturating_sub(promised))
     }
+}
+
+/// Returns the time from which no copy that exists now counts twice.
+pub(super) fn all_reported(now: Timestamp) -> Timestamp {
+    now.checked_add(UNREPORTED_MAX).unwrap_or(now)
 }
 
 fn paired_at(volume: &PersistentVolume, pair: u64) -> Option<Timestamp> {

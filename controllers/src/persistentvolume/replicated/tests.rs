@@ -265,10 +265,14 @@ fn standby_follows_the_newer_copy_of_a_sibling_once_that_is_ready() {
     }
 }
 
+fn moving_volume(stored: &StoredRecord, wanted: &Move) -> String {
+    let annotation = format!(r#""annotations":{{"{}":{:?},"#, Move::ANNOTATION, wanted.encode());
+    volume_with("data", stored, "n2").replace(r#""annotations":{"#, &annotation)
+}
+
 /// Returns a cluster whose volume is asked to move. `n1` and `n2` are cordoned, and `n4` is full.
 fn moving(stored: &StoredRecord, wanted: &Move) -> Fake {
-    let annotation = format!(r#""annotations":{{"{}":{:?},"#, Move::ANNOTATION, wanted.encode());
-    let volume = volume_with("data", stored, "n2").replace(r#""annotations":{"#, &annotation);
+    let volume = moving_volume(stored, wanted);
     let cordon = r#" ready {"spec":{"unschedulable":true},"#;
     let [one, two] = ["n1", "n2"].map(|name| holder(name, "a").replace(" ready {", cordon));
     Fake::new(&format!("{one}\n{two}\n{}\n{}\n{volume}", holder("n3", "a"), full("n4")))
@@ -304,13 +308,21 @@ fn move_replaces_the_standby_or_hands_over_and_then_ends() {
 }
 
 #[test]
-fn move_without_room_waits_until_a_new_copy_no_longer_counts_twice() {
+fn move_waits_only_for_room_that_a_new_copy_counts_twice() {
     let mut stored = StoredRecord::new(0);
     stored.record.standby = Standby::Ready;
-    stored.record.pair = context().now.as_microsecond().unsigned_abs() - 20_000_000;
-    let plan = fail_over(&moving(&stored, &Move::Standby("n4".to_owned())), 0);
-    assert!(plan.is_idle());
-    assert_eq!(plan.recheck_after, Some(Duration::from_secs(10)));
+    let mut young = stored.clone();
+    young.record.pair = context().now.as_microsecond().unsigned_abs() - 20_000_000;
+    young.ports = [Some(1), Some(2)];
+    for (room, waits) in [("12", true), ("7", false)] {
+        let target = full("n3").replace(r#""0""#, &format!("{room:?}"));
+        let wanted = Move::Standby("n3".to_owned());
+        let volumes = [moving_volume(&stored, &wanted), volume_with("other", &young, "n3")];
+        let lines = [holder("n1", "a"), holder("n2", "a"), target, volumes.join("\n")];
+        let plan = fail_over(&Fake::new(&lines.join("\n")), 0);
+        assert_eq!(plan.is_idle(), waits, "{room}");
+        assert_eq!(plan.recheck_after, Some(Duration::from_secs(10)));
+    }
 }
 
 #[test]

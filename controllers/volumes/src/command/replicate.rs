@@ -94,7 +94,9 @@ async fn convert(client: &Client, volume: &PersistentVolume) -> Result<Persisten
     if Copies::of(&latest).is_some() {
         return Ok(latest);
     }
-    let reason = newest_refusal(client, volume).await?.and_then(|event| event.message);
+    let newest = newest_refusal(client, volume).await?;
+    let reason =
+        newest.filter(|event| Some(event) != former.as_ref()).and_then(|event| event.message);
     let reason =
         reason.as_deref().unwrap_or("the leader has not answered; it may be of an older release");
     bail!("volume {} stays local: {}", volume.name(), render::printable(reason))

@@ -1,3 +1,5 @@
+use std::sync::mpsc;
+
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim as Claim};
 use kontiki_api::local_volumes::NODE_LABEL;
 use kontiki_json::{Value, json};
@@ -199,10 +201,14 @@ async fn invalid_snapshots_are_refused() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn content_shows_the_errors_of_its_node_and_goes_with_it() {
+/// Runs the controller until the snapshot shows that `n1` has no space. Other nodes have some.
+async fn failed_on_first_node() -> (Fake, mpsc::Receiver<String>) {
     let fake = requested();
-    let (cx, log) = fake.context(|_, _| Message::Failed("no space".into())).await;
+    let answer = |node: &str, _: &Task| match node {
+        "n1" => Message::Failed("no space".into()),
+        _ => Message::Done(Outcome { size: Some(1 << 20), ..Outcome::default() }),
+    };
+    let (cx, log) = fake.context(answer).await;
     cx.tasks.spawn_infallible(TaskKind::logged("snapshots"), Box::pin(run(cx.clone())));
     let definition = json!({
         "spec": {"versions": [{"name": "v1", "served": true}]},
@@ -215,6 +221,22 @@ async fn content_shows_the_errors_of_its_node_and_goes_with_it() {
         snapshot["status"]["error"].to_string().contains("no space")
     })
     .await;
+    (fake, log)
+}
+
+#[tokio::test(start_paused = true)]
+async fn untaken_snapshot_does_not_wait_for_the_lost_node_that_its_volume_has_left() {
+    let (fake, _log) = failed_on_first_node().await;
+    let taint = json!({"key": taints::UNREACHABLE, "effect": "NoSchedule"});
+    fake.set::<Node>("n1", &json!({"spec": {"taints": [taint]}}));
+    fake.set::<PersistentVolume>("v", &json!({"metadata": {"labels": {NODE_LABEL: "n2"}}}));
+    fake.wait::<Snapshot>("s", |snapshot| snapshot["status"]["readyToUse"] == true).await;
+    assert_eq!(fake.get::<Content>(CONTENT)["status"]["snapshotHandle"], "n2/snapcontent-s");
+}
+
+#[tokio::test(start_paused = true)]
+async fn content_shows_the_errors_of_its_node_and_goes_with_it() {
+    let (fake, log) = failed_on_first_node().await;
     assert_eq!(log.try_recv().unwrap(), r#"n1 Snapshot { volume: "v", name: "snapcontent-s" }"#);
 
     fake.delete::<Snapshot>("s");

@@ -100,7 +100,7 @@ impl Keeper<'_> {
             }
             let files = self.files.clone();
             if blocking(move || Ok(files.pair())).await? != pair {
-                return Err(Error::CopyBeforeRestore { copy: self.files.data(), file });
+                return Err(Error::CopyBeforeRestore { copy: self.folder(), file });
             }
         }
         Ok(true)
