@@ -250,7 +250,11 @@ start_unit() {
     systemctl "$verb" "$unit" || start_failed "did not start"
     pid=$(main_pid) up=''
     until [ -n "$up" ]; do
-        [ $(($(date +%s) - began)) -le "$timeout" ] || start_failed "is not ready after $timeout seconds"
+        if [ $(($(date +%s) - began)) -gt "$timeout" ]; then
+            # The log does not show every cause, such as a wrong clock.
+            doctor --only cluster | grep -E '^(error| )' >&2 || :
+            start_failed "is not ready after $timeout seconds"
+        fi
         ! is_up || up=yes
         sleep 1
         case $pid in

@@ -21,7 +21,7 @@ touch calls k/share/kontiki/config.yaml k/lib/systemd/system/kontiki-agent.servi
 program() { printf '#!/bin/sh\n%s\n' "$2" >$1; chmod +x $1; }
 program k/bin/kontiki 'case $1 in
     --version) echo kontiki 1.2.3 ;;
-    doctor) echo "ok       servers" ;;
+    doctor) cat /srv/finding 2>/dev/null || echo "ok       servers" ;;
     installer)
         if [ "$2" = setting ]; then
             sed "s/^$3: .//; s/.$//" /etc/kontiki/config.yaml.d/$3.yaml 2>/dev/null || :
@@ -84,6 +84,17 @@ fn a_refused_or_truncated_script_changes_nothing() -> Result<()> {
          head -c -$n /mnt/install.sh | sh -s -- --from /srv/k.tar.gz || :; done",
     )?;
     machine.has_only(&before)
+}
+
+#[test]
+fn a_start_that_times_out_shows_what_the_doctor_finds() -> Result<()> {
+    let lab = Lab::start(&Options::new(["n1"]))?;
+    let machine = machine(&lab)?;
+    machine.shell("echo 'error    servers: the clock is behind' >/srv/finding")?;
+    let join = format!("{INSTALL} --agent --join one --token right --timeout 1");
+    let output = failure(&machine, &join)?;
+    assert!(output.contains("the clock is behind") && output.contains("not ready"), "{output}");
+    Ok(())
 }
 
 #[test]
