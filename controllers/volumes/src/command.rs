@@ -17,7 +17,7 @@ use kontiki_command::{
     session::{ConnectionArguments, Session},
 };
 use kontiki_json::json;
-use kontiki_replication::Copies;
+use kontiki_replication::{Copies, Unpaired};
 use kontiki_transfer::state::{self, Activity, LAST_BACKUP, MOVE, PROGRESS, Phase, SOURCE, Saved};
 
 pub use self::{promote::Promote, replicate::Replicate};
@@ -133,7 +133,8 @@ impl Move {
     }
 }
 
-/// Returns the claim that an argument names, and the volume that is bound to it.
+/// Returns the claim that an argument names, and the volume that is bound to it, unless that has a
+/// damaged record.
 async fn bound_volume(
     session: &Session,
     argument: &str,
@@ -147,6 +148,9 @@ async fn bound_volume(
     let volume = client.get::<PersistentVolume>("", &name).await?;
     let is_bound = objects::claim_of(&volume).as_ref() == Some(&key);
     ensure!(is_bound, "claim {key} is not bound to volume {name}");
+    if let Some(damaged @ Unpaired::Damaged) = Unpaired::of(&volume) {
+        bail!("volume {name}: {}; {}", damaged.problem(), damaged.remedy());
+    }
     Ok((claim, volume))
 }
 
@@ -183,12 +187,13 @@ fn row(volume: &PersistentVolume) -> Option<Vec<String>> {
         None => volume.status.clone().and_then(|status| status.phase).unwrap_or_default(),
     };
     let name = volume.name().to_owned();
-    let (node, state) = match Copies::of(volume) {
-        Some(copies) => {
-            let problem = copies.problem().map(|problem| format!("{state}, but {problem}"));
-            (format!("{},{}", copies.writer, copies.standby), problem.unwrap_or(state))
+    let (node, problem) = match (Copies::of(volume), Unpaired::of(volume)) {
+        (Some(copies), _) => (format!("{},{}", copies.writer, copies.standby), copies.problem()),
+        (None, Some(unpaired)) => {
+            (node_of(volume).unwrap_or("<unknown>").to_owned(), Some(unpaired.problem().to_owned()))
         }
-        None => (node_of(volume)?.to_owned(), state),
+        (None, None) => (node_of(volume)?.to_owned(), None),
     };
+    let state = problem.map(|problem| format!("{state}, but {problem}")).unwrap_or(state);
     Some(vec![claim.namespace, claim.name, name, node, capacity, backup, state])
 }

@@ -48,6 +48,10 @@ pub enum Error {
     Moved { name: String, path: String, wanted: String },
     #[error("volume {name:?} has no valid capacity")]
     InvalidCapacity { name: String },
+    #[error(
+        "volume {name:?} has {bytes} bytes, which hold no file system; ask for a size with a unit, such as 1Gi"
+    )]
+    TooSmall { name: String, bytes: u64 },
     #[error("local volume {name:?} is not ready on this node yet")]
     NotReady { name: String },
     #[error("this node has no copy of the replicated volume {name:?}")]

@@ -13,6 +13,7 @@ mod record;
 #[cfg(test)]
 mod sim;
 mod stored;
+mod unpaired;
 
 pub use copies::{Copies, Risk};
 pub use device::{Access, Connection, Device, Disk, Hold, Peer};
@@ -20,6 +21,7 @@ pub use moves::Move;
 pub use node::{Action, Answer, Step, answer_handler, next_step};
 pub use record::{Record, Request, Side, Standby};
 pub use stored::{CatchUp, Settings, StoredRecord};
+pub use unpaired::Unpaired;
 
 /// The value of `kontiki.dev/replicate` for a clone that was to be replicated from the start.
 pub const OF_CLONE: &str = "clone";

@@ -194,5 +194,12 @@ check(
     ['{"writer":"first","standby":"notReady","isRestored":true}', 'a, b (they have not met since a restore)'],
   ],
 );
+check(
+  (annotations) => copies({ annotations }),
+  [
+    [{ 'kontiki.dev/replicate': 'clone' }, 'Waits for a second copy'],
+    [{ 'pv.kubernetes.io/provisioned-by': 'kontiki.dev/replicated' }, 'The record is damaged'],
+  ],
+);
 
 return failures;

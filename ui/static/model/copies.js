@@ -17,8 +17,9 @@ const LABEL_PREFIX = 'copy.kontiki.dev/';
  */
 export function copies({ annotations = {}, labels = {} }) {
   const text = annotations['kontiki.dev/replication'];
-  if (text === undefined) return '';
-  const record = parse(text);
+  if (annotations['kontiki.dev/replicate']) return 'Waits for a second copy';
+  if (text === undefined && annotations['pv.kubernetes.io/provisioned-by'] !== 'kontiki.dev/replicated') return '';
+  const record = parse(text ?? '');
   const nodes = Object.keys(labels).filter((key) => key.startsWith(LABEL_PREFIX));
   const sides = record?.writer === 'first' ? ['first', 'second'] : ['second', 'first'];
   const [writer, standby] = sides.map((side) => nodes.find((key) => labels[key] === side)?.slice(LABEL_PREFIX.length));

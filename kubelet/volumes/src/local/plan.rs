@@ -148,6 +148,18 @@ pub(crate) fn image_size(volume: &PersistentVolume) -> Result<u64, Error> {
         .ok_or_else(|| Error::InvalidCapacity { name: volume.name().to_owned() })
 }
 
+/// Returns the size of an image that is yet to be made.
+pub(crate) fn new_image_size(volume: &PersistentVolume) -> Result<u64, Error> {
+    /// `mkfs.ext4` fails up to this size.
+    const TOO_SMALL: u64 = 100 << 10;
+    let bytes = image_size(volume)?;
+    let mode = volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
+    if bytes <= TOO_SMALL && mode != Some("Block") {
+        return Err(Error::TooSmall { name: volume.name().to_owned(), bytes });
+    }
+    Ok(bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use kontiki_json::{Value, json};
@@ -240,6 +252,7 @@ mod tests {
         ] {
             let volume = volume(&json!({"/spec/capacity": {"storage": capacity}}));
             assert_eq!(image_size(&volume).ok(), expected, "{capacity}");
+            assert_eq!(new_image_size(&volume).is_ok(), capacity.contains('M'), "{capacity}");
         }
     }
 }

@@ -359,7 +359,7 @@ async fn try_sync(manager: &VolumeManager, volume: &PersistentVolume) -> Result<
     }
     for step in steps {
         match step {
-            Step::Create => image.create(plan::image_size(volume)?).await?,
+            Step::Create => image.create(plan::new_image_size(volume)?).await?,
             Step::Attach => drop(fit_and_attach(manager, volume, &image).await?),
             Step::Grow => grow(manager, volume, &image).await?,
             Step::Detach => image.detach().await?,

@@ -1,12 +1,12 @@
 //! Why a PersistentVolumeClaim is not bound.
 
-use kontiki_api::{local_volumes::SELECTED_NODE, meta, replicated_volumes};
+use kontiki_api::{local_volumes::SELECTED_NODE, meta};
 use kontiki_command::object::{items, text};
 use kontiki_json::Value;
 
 use super::{
     copies,
-    facts::{CLASSES, Facts, Lookup, PODS, VOLUMES},
+    facts::{CLAIMS, CLASSES, Facts, Lookup, PODS, VOLUMES},
     node,
     report::{Cause, Explanation, name, reason_and_message, through},
 };
@@ -19,9 +19,8 @@ pub(super) fn explain(
 ) -> Explanation {
     if claim["status"]["phase"] == "Bound" {
         let name = text(&claim["spec"]["volumeName"]);
-        let provisioner = meta::annotation(claim, "volume.kubernetes.io/storage-provisioner");
-        if provisioner == Some(replicated_volumes::PROVISIONER)
-            && let Lookup::Found(volume) = facts.get(VOLUMES, "", name)
+        // A claim that was converted or restored does not show that it is replicated.
+        if let Lookup::Found(volume) = facts.get(VOLUMES, "", name)
             && let Some(explanation) = copies::explain(facts, volume)
         {
             return explanation;
@@ -47,6 +46,21 @@ pub(super) fn explain(
         };
     }
     Explanation::new("is not bound", causes)
+}
+
+/// Explains why the bound claims of a pod on a node cannot be mounted, if their volumes show it.
+pub(super) fn unmountable(facts: &Facts, pod: &Value) -> Vec<Cause> {
+    let causes = |claim: String| {
+        let Lookup::Found(claim) = facts.get(CLAIMS, meta::namespace(pod), &claim) else {
+            return None;
+        };
+        let Lookup::Found(volume) = facts.get(VOLUMES, "", claim["spec"]["volumeName"].as_str()?)
+        else {
+            return None;
+        };
+        Some(through(&name(claim), vec![copies::obstacle(volume)?]))
+    };
+    names_of(pod).into_iter().filter_map(causes).flatten().collect()
 }
 
 /// The names of the claims that a pod uses.

@@ -7,6 +7,7 @@ use kontiki_command::{
 use kontiki_json::Value;
 
 use super::{
+    claim,
     facts::Facts,
     report::{Cause, reason_and_message, reference},
 };
@@ -57,6 +58,10 @@ pub(super) fn causes(facts: &Facts, pod: &Value) -> Vec<Cause> {
     let is_waiting = |status: &&Value| status["state"]["waiting"].is_object();
     if !causes.is_empty() || !(unready.iter().any(is_waiting) || statuses(pod).next().is_none()) {
         return causes;
+    }
+    let unmountable = claim::unmountable(facts, pod);
+    if !unmountable.is_empty() {
+        return unmountable;
     }
     let events = facts.events(pod);
     let blocking = events.iter().find_map(|event| {

@@ -2,7 +2,7 @@
 
 use kontiki_api::{Object, k8s_openapi::api::core::v1::PersistentVolume};
 use kontiki_json::Value;
-use kontiki_replication::{Copies, Risk};
+use kontiki_replication::{Copies, Risk, Unpaired};
 
 use super::{
     facts::{Facts, Lookup, NODES},
@@ -10,9 +10,21 @@ use super::{
     report::{Cause, Explanation},
 };
 
+/// Returns why a volume keeps new pods from starting, if its copies are the reason.
+pub(super) fn obstacle(volume: &Value) -> Option<Cause> {
+    Unpaired::of(&PersistentVolume::read(volume).ok()?).map(cause)
+}
+
+fn cause(unpaired: Unpaired) -> Cause {
+    Cause::new(unpaired.problem(), unpaired.remedy())
+}
+
 /// Returns `None` unless the volume is replicated and at risk.
 pub(super) fn explain(facts: &Facts, volume: &Value) -> Option<Explanation> {
     let volume = PersistentVolume::read(volume).ok()?;
+    if let Some(unpaired) = Unpaired::of(&volume) {
+        return Some(Explanation::new("has no second copy on record", vec![cause(unpaired)]));
+    }
     let copies = Copies::of(&volume)?;
     let Copies { writer, standby, .. } = copies;
     let remedy = match copies.risk()? {

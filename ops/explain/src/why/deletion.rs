@@ -1,6 +1,6 @@
 //! Why an object that was deleted still exists.
 
-use kontiki_api::{local_volumes, meta};
+use kontiki_api::{local_volumes, meta, replicated_volumes::COPY_PREFIX};
 use kontiki_command::{
     object::{items, text},
     render::some_of,
@@ -107,6 +107,12 @@ fn finalizer_cause(facts: &Facts, object: &Value, finalizer: &str) -> Cause {
         let pods: Vec<String> =
             claim::users(facts, object).into_iter().flatten().map(name).collect();
         return Cause::new("pods still use it", "delete these pods").with([some_of(&pods)]);
+    }
+    if let Some(node) = finalizer.strip_prefix(COPY_PREFIX) {
+        return Cause::new(
+            format!("node {node} has not given up its copy yet"),
+            format!("check that {node} is ready; if it is gone for good, delete its Node"),
+        );
     }
     if let Some((_, why, remedy)) = FINALIZERS.iter().find(|(known, ..)| *known == finalizer) {
         return Cause::new(format!("{why} (finalizer {finalizer})"), *remedy);

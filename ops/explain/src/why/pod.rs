@@ -17,7 +17,7 @@ use crate::placement::other_scheduler;
 const GROUPS_MAX: usize = 4;
 
 /// Parts of the scheduler's reasons, and what helps against each.
-const REMEDIES: [(&str, &str); 12] = [
+const REMEDIES: [(&str, &str); 13] = [
     ("no nodes available", "add a node with `kontiki agent`"),
     ("Insufficient", "lower the pod's requests, or add a node"),
     ("Too many pods", "add a node"),
@@ -28,6 +28,10 @@ const REMEDIES: [(&str, &str); 12] = [
     ("missing required label", "give nodes the label that is the constraint's topologyKey"),
     ("topology spread", "raise maxSkew, or add a node to the domain that lacks one"),
     ("free ports", "use another hostPort, or add a node"),
+    (
+        "a pod uses on the other node",
+        "let it run beside the pod that uses its claim, or end that pod",
+    ),
     (
         "olume",
         "make room where the pod's volumes are, or if their node is lost, run `kontiki volume recover NODE`",
@@ -165,7 +169,9 @@ pub(super) fn scheduling_causes(facts: &Facts, pod: &Value) -> Vec<Cause> {
 }
 
 fn unschedulable(message: &str) -> Cause {
-    let matching = REMEDIES.iter().filter(|(part, _)| message.contains(part));
+    // This reason has a remedy of its own, and that of other volumes would mislead.
+    let reasons = message.replace("a copy of a volume", "");
+    let matching = REMEDIES.iter().filter(|(part, _)| reasons.contains(part));
     let mut remedy = matching.map(|(_, remedy)| *remedy).collect::<Vec<_>>().join("; or ");
     if remedy.is_empty() {
         remedy.push_str("change the pod or a node so that these reasons no longer hold");
@@ -195,6 +201,10 @@ fn failure(facts: &Facts, pod: &Value) -> Vec<Cause> {
     let status = &pod["status"];
     let remedy = match text(&status["reason"]) {
         "" => return container::causes(facts, pod),
+        "Evicted" if text(&status["message"]).contains("lost the replicated volume") => {
+            "let a new pod start where the volume now is; a controller does that by itself"
+                .to_owned()
+        }
         "Evicted" => {
             "raise its requests or limits to what it uses, or free the node's resources".to_owned()
         }

@@ -391,3 +391,38 @@ fn events_of_an_ingress_count_only_while_their_cause_may_last() {
         assert!(!explained(&[ingress, remedy, &warning], &[]).contains(reason), "{reason}");
     }
 }
+
+#[test]
+fn volume_without_copies_on_record_is_named_for_its_claim_and_its_pod() {
+    let pod =
+        "is: Pod/web, spec: {nodeName: a, volumes: [{persistentVolumeClaim: {claimName: data}}]}";
+    let claim = "is: PersistentVolumeClaim/data, spec: {volumeName: v}, status: {phase: Bound}";
+    let volume =
+        |mark: &str| format!("is: PersistentVolume/v, metadata: {{annotations: {{{mark}}}}}");
+    let unconverted = volume("kontiki.dev/replicate: clone");
+    let damaged = volume("pv.kubernetes.io/provisioned-by: kontiki.dev/replicated");
+    check(&[
+        (&[claim, &volume("")], "is bound to the volume v"),
+        (&[claim, &unconverted], " | it waits for a second copy"),
+        (
+            &[pod, claim, &unconverted, NODE],
+            " | persistentvolumeclaim/data: it waits for a second copy",
+        ),
+        (&[claim, &damaged], " | the record of its copies is damaged"),
+    ]);
+}
+
+#[test]
+fn states_of_replicated_volumes_have_their_own_remedies() {
+    let second = "is: Pod/web, status: {conditions: [{type: PodScheduled, message: \
+                  '1 node(s) had a copy of a volume that a pod uses on the other node'}]}";
+    assert!(explained(&[second], &[]).ends_with("uses its claim, or end that pod"));
+    let killed = "is: Pod/web, status: {phase: Failed, reason: Evicted, \
+                  message: This node has lost the replicated volume v.}";
+    let deleted = "is: PersistentVolume/v, metadata: \
+                   {deletionTimestamp: '2026-01-01T00:00:00Z', finalizers: [copy.kontiki.dev/a]}";
+    check(&[
+        (&[killed], " | Evicted... => let a new pod start"),
+        (&[deleted], " | node a has not given up its copy yet => check that a is ready"),
+    ]);
+}

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use kontiki_api::{
     Object, k8s_openapi::api::core::v1::PersistentVolume, local_volumes::SELECTED_NODE, meta,
-    pod_network::DROPPED_CONDITION, replicated_volumes::RECORD, taints::UNREACHABLE,
+    pod_network::DROPPED_CONDITION, taints::UNREACHABLE,
 };
 use kontiki_command::{
     node_certificate,
@@ -14,7 +14,7 @@ use kontiki_command::{
 };
 use kontiki_heartbeat::Fault;
 use kontiki_json::Value;
-use kontiki_replication::{Copies, Risk};
+use kontiki_replication::{Copies, Risk, Unpaired};
 
 use super::{members::SKEW_MAX, report::Finding};
 
@@ -120,14 +120,16 @@ pub(super) fn claim_problem(claim: &Value, now: Timestamp) -> Option<&'static st
 }
 
 pub(super) fn volume_problem(volume: &Value, _: Timestamp) -> Option<&'static str> {
-    meta::annotation(volume, RECORD).filter(|_| volume["status"]["phase"] == "Bound")?;
-    let volume = PersistentVolume::read(volume).ok()?;
-    match Copies::of(&volume).map(|copies| copies.risk()) {
-        None => Some("with a damaged record of its copies"),
-        Some(Some(Risk::Behind)) => Some("with only one current copy"),
-        Some(Some(Risk::Unknown)) => Some("with copies that have not met since a restore"),
-        Some(None) => None,
-    }
+    let volume =
+        PersistentVolume::read(volume).ok().filter(|_| volume["status"]["phase"] == "Bound")?;
+    Some(match Unpaired::of(&volume) {
+        Some(Unpaired::Damaged) => "with a damaged record of its copies",
+        Some(Unpaired::Unconverted) => "waiting for a second copy",
+        None => match Copies::of(&volume)?.risk()? {
+            Risk::Behind => "with only one current copy",
+            Risk::Unknown => "with copies that have not met since a restore",
+        },
+    })
 }
 
 pub(super) fn namespace_problem(object: &Value, now: Timestamp) -> Option<&'static str> {

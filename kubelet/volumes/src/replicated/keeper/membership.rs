@@ -5,18 +5,15 @@ use std::{num::NonZeroU64, time::Duration};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kontiki_api::{Object, replicated_volumes::copy_key};
 use kontiki_base::digest::sha256;
+use kontiki_client::ObjectKey;
 use kontiki_kubelet_drbd::{Files, History};
 use kontiki_replication::{Copies, Side};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::{Keeper, actions::on_files, blocking};
+use super::{Keeper, READ_INTERVAL, TICK, actions::on_files, blocking};
 use crate::{
     Error,
-    local::{
-        image::Image,
-        location, plan, space,
-        sync::{self, drop_finalizer},
-    },
+    local::{image::Image, location, plan, space, sync},
     replicated::{
         link,
         record::{self, Snapshot},
@@ -32,7 +29,7 @@ impl Keeper<'_> {
     pub(super) async fn register(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
         let record = snapshot.stored.record;
         if record.pair == 0 {
-            let size = plan::image_size(&snapshot.volume)?;
+            let size = plan::new_image_size(&snapshot.volume)?;
             let [a, b, c, d, e, f, g, h, ..] = sha256(&self.name);
             let number = NonZeroU64::new(u64::from_le_bytes([a, b, c, d, e, f, g, h]));
             let history = History::Begins(number.unwrap_or(NonZeroU64::MIN));
@@ -134,7 +131,7 @@ impl Keeper<'_> {
         if let Some(volume) = volume.filter(is_needless) {
             self.remove_device().await?;
             on_files(self.folder(), Files::remove).await?;
-            drop_finalizer(self.manager, &volume, &finalizer).await?;
+            self.drop_finalizer(&volume, &finalizer).await?;
         }
         Ok(())
     }
@@ -152,9 +149,23 @@ impl Keeper<'_> {
                 image.detach().await?;
                 image.remove().await?;
             }
-            drop_finalizer(self.manager, volume, &finalizer).await?;
+            self.drop_finalizer(volume, &finalizer).await?;
         }
         self.manager.copies.ports.lock().remove(&self.name);
+        Ok(())
+    }
+
+    /// Also waits for the cache to show it. Otherwise the work would be repeated, and a node is
+    /// forbidden to ask for a volume that is no longer its own.
+    async fn drop_finalizer(&mut self, volume: &PersistentVolume, own: &str) -> Result<(), Error> {
+        sync::drop_finalizer(self.manager, volume, own).await?;
+        let key = ObjectKey::from_object(volume);
+        let deadline = Instant::now() + READ_INTERVAL;
+        while Instant::now() < deadline
+            && self.store.get(&key).is_some_and(|cached| plan::has_finalizer(&cached, own))
+        {
+            sleep(TICK).await;
+        }
         Ok(())
     }
 
