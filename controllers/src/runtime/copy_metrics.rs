@@ -69,11 +69,12 @@ mod tests {
         ));
         let all = Vec::from_iter(families(&cache).iter().flat_map(Collector::collect));
         let text = TextEncoder::new().encode_to_string(&all).unwrap();
-        let lines = Vec::from_iter(text.lines().filter(|line| !line.starts_with('#')));
+        let mut lines = Vec::from_iter(text.lines().filter(|line| !line.starts_with('#')));
+        lines.sort_unstable();
         expect_test::expect![[r#"
             kontiki_volume_current_copies{namespace="",persistentvolume="c",persistentvolumeclaim=""} 0
             kontiki_volume_current_copies{namespace="shop",persistentvolume="a",persistentvolumeclaim="data"} 1
-            kontiki_volume_resync_remaining_bytes{namespace="shop",persistentvolume="a",persistentvolumeclaim="data"} 4096
-            kontiki_volume_last_comparison_timestamp_seconds{namespace="shop",persistentvolume="a",persistentvolumeclaim="data"} 0"#]].assert_eq(&lines.join("\n"));
+            kontiki_volume_last_comparison_timestamp_seconds{namespace="shop",persistentvolume="a",persistentvolumeclaim="data"} 0
+            kontiki_volume_resync_remaining_bytes{namespace="shop",persistentvolume="a",persistentvolumeclaim="data"} 4096"#]].assert_eq(&lines.join("\n"));
     }
 }
