@@ -252,7 +252,7 @@ start_unit() {
     until [ -n "$up" ]; do
         if [ $(($(date +%s) - began)) -gt "$timeout" ]; then
             # The log does not show every cause, such as a wrong clock.
-            doctor --only cluster | grep -E '^(error| )' >&2 || :
+            doctor --only cluster | grep -E '^(error|warning| )' >&2 || :
             start_failed "is not ready after $timeout seconds"
         fi
         ! is_up || up=yes

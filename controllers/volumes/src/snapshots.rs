@@ -201,7 +201,8 @@ impl Controller {
         let Some(current) = self.current(content).await? else { return Ok(None) };
         let found = self.cx.client.find::<Node>("", node).await?.filter(|_| !current.is_retained());
         if found.as_ref().is_some_and(taints::is_unreachable) && self.is_replaced(&current).await? {
-            let why = format!("The snapshot is taken anew, and may leave a file {name} on {node}");
+            let why =
+                format!("The snapshot is taken anew, and may leave snapshots/{name}.img on {node}");
             self.warn(content, "SnapshotNodeLost", &why);
         } else if found.is_some() {
             let task = Task::Remove(File::Snapshot(name.to_owned()));

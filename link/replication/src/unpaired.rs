@@ -41,8 +41,9 @@ impl Unpaired {
                  local, remove the PersistentVolume's annotation kontiki.dev/replicate"
             }
             Unpaired::Damaged => {
-                "write no record by hand, since it could name a stale copy; the nodes keep their \
-                 files, and find the newest after the cluster is restored from a backup"
+                "it cannot fail over, and a record that is written by hand could name a stale copy. \
+                 Stop its pods, and use local-volumes/copies/NAME/data of their node as the image of \
+                 a new local volume"
             }
         }
     }

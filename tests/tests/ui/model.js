@@ -198,6 +198,7 @@ check(
   (annotations) => copies({ annotations }),
   [
     [{ 'kontiki.dev/replicate': 'clone' }, 'Waits for a second copy'],
+    [{ 'kontiki.dev/replicate': 'clone', 'kontiki.dev/volume-source': '{}' }, ''],
     [{ 'pv.kubernetes.io/provisioned-by': 'kontiki.dev/replicated' }, 'The record is damaged'],
   ],
 );

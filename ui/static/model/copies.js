@@ -17,7 +17,7 @@ const LABEL_PREFIX = 'copy.kontiki.dev/';
  */
 export function copies({ annotations = {}, labels = {} }) {
   const text = annotations['kontiki.dev/replication'];
-  if (annotations['kontiki.dev/replicate']) return 'Waits for a second copy';
+  if (annotations['kontiki.dev/replicate'] && !annotations['kontiki.dev/volume-source']) return 'Waits for a second copy';
   if (text === undefined && annotations['pv.kubernetes.io/provisioned-by'] !== 'kontiki.dev/replicated') return '';
   const record = parse(text ?? '');
   const nodes = Object.keys(labels).filter((key) => key.startsWith(LABEL_PREFIX));

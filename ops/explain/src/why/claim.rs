@@ -20,7 +20,7 @@ pub(super) fn explain(
     if claim["status"]["phase"] == "Bound" {
         let name = text(&claim["spec"]["volumeName"]);
         // A claim that was converted or restored does not show that it is replicated.
-        if let Lookup::Found(volume) = facts.get(VOLUMES, "", name)
+        if let Some(volume) = facts.volume_of(claim)
             && let Some(explanation) = copies::explain(facts, volume)
         {
             return explanation;
@@ -54,11 +54,7 @@ pub(super) fn unmountable(facts: &Facts, pod: &Value) -> Vec<Cause> {
         let Lookup::Found(claim) = facts.get(CLAIMS, meta::namespace(pod), &claim) else {
             return None;
         };
-        let Lookup::Found(volume) = facts.get(VOLUMES, "", claim["spec"]["volumeName"].as_str()?)
-        else {
-            return None;
-        };
-        Some(through(&name(claim), vec![copies::obstacle(volume)?]))
+        Some(through(&name(claim), vec![copies::obstacle(facts.volume_of(claim)?)?]))
     };
     names_of(pod).into_iter().filter_map(causes).flatten().collect()
 }

@@ -8,7 +8,7 @@ use std::{
 
 use futures::future::join_all;
 use jiff::Timestamp;
-use kontiki_api::meta;
+use kontiki_api::{meta, replicated_volumes};
 use kontiki_client::{
     Error,
     client::{escape, segment},
@@ -142,6 +142,20 @@ impl Facts {
 
     pub(super) fn get(&self, kind: Kind, namespace: &str, name: &str) -> Lookup<'_> {
         self.lookup(format!("{}/{}", kind.collection(namespace), segment(name)), kind.1)
+    }
+
+    /// Returns a claim's PersistentVolume. Few users may read one, so that a refusal is only reported
+    /// if the claim is known to be replicated.
+    pub(super) fn volume_of(&self, claim: &Value) -> Option<&Value> {
+        let name = claim["spec"]["volumeName"].as_str()?;
+        let unseen = self.unseen.borrow().clone();
+        let found = self.get(VOLUMES, "", name);
+        let provisioner = meta::annotation(claim, "volume.kubernetes.io/storage-provisioner");
+        if provisioner != Some(replicated_volumes::PROVISIONER) {
+            self.unseen.replace(unseen);
+        }
+        let Lookup::Found(volume) = found else { return None };
+        Some(volume)
     }
 
     /// Objects with labels; all of them for an empty selector. `None` if they are not known.

@@ -16,8 +16,11 @@ use crate::placement::other_scheduler;
 /// The maximum number of groups of similar pods that are explained for one object.
 const GROUPS_MAX: usize = 4;
 
+/// A part of every reason that is about a volume.
+const VOLUME: &str = "olume";
+
 /// Parts of the scheduler's reasons, and what helps against each.
-const REMEDIES: [(&str, &str); 13] = [
+const REMEDIES: [(&str, &str); 14] = [
     ("no nodes available", "add a node with `kontiki agent`"),
     ("Insufficient", "lower the pod's requests, or add a node"),
     ("Too many pods", "add a node"),
@@ -33,7 +36,11 @@ const REMEDIES: [(&str, &str); 13] = [
         "let it run beside the pod that uses its claim, or end that pod",
     ),
     (
-        "olume",
+        "a volume that is not current",
+        "bring the node of the current copy back; `kontiki why` on the claim names it",
+    ),
+    (
+        VOLUME,
         "make room where the pod's volumes are, or if their node is lost, run `kontiki volume recover NODE`",
     ),
     ("laim", "check the pod's claims, and the drivers that serve them"),
@@ -169,9 +176,10 @@ pub(super) fn scheduling_causes(facts: &Facts, pod: &Value) -> Vec<Cause> {
 }
 
 fn unschedulable(message: &str) -> Cause {
-    // This reason has a remedy of its own, and that of other volumes would mislead.
-    let reasons = message.replace("a copy of a volume", "");
-    let matching = REMEDIES.iter().filter(|(part, _)| reasons.contains(part));
+    // The nodes without a copy of a replicated volume are not what keeps the pod waiting.
+    let is_about_copies = message.contains("a copy of a volume");
+    let applies = |part: &str| message.contains(part) && !(is_about_copies && part == VOLUME);
+    let matching = REMEDIES.iter().filter(|(part, _)| applies(part));
     let mut remedy = matching.map(|(_, remedy)| *remedy).collect::<Vec<_>>().join("; or ");
     if remedy.is_empty() {
         remedy.push_str("change the pod or a node so that these reasons no longer hold");

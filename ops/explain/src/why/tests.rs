@@ -401,6 +401,7 @@ fn volume_without_copies_on_record_is_named_for_its_claim_and_its_pod() {
         |mark: &str| format!("is: PersistentVolume/v, metadata: {{annotations: {{{mark}}}}}");
     let unconverted = volume("kontiki.dev/replicate: clone");
     let damaged = volume("pv.kubernetes.io/provisioned-by: kontiki.dev/replicated");
+    assert_eq!(explained(&[claim], &["persistentvolumes"]), "is bound to the volume v");
     check(&[
         (&[claim, &volume("")], "is bound to the volume v"),
         (&[claim, &unconverted], " | it waits for a second copy"),
@@ -414,9 +415,19 @@ fn volume_without_copies_on_record_is_named_for_its_claim_and_its_pod() {
 
 #[test]
 fn states_of_replicated_volumes_have_their_own_remedies() {
-    let second = "is: Pod/web, status: {conditions: [{type: PodScheduled, message: \
-                  '1 node(s) had a copy of a volume that a pod uses on the other node'}]}";
-    assert!(explained(&[second], &[]).ends_with("uses its claim, or end that pod"));
+    for (reason, remedy) in [
+        ("a pod uses on the other node", "uses its claim, or end that pod"),
+        ("is not current", "`kontiki why` on the claim names it"),
+    ] {
+        let message = format!(
+            "1 node(s) had a copy of a volume that {reason}, 1 did not match a PersistentVolume"
+        );
+        let pod = format!(
+            "is: Pod/web, status: {{conditions: [{{type: PodScheduled, message: '{message}'}}]}}"
+        );
+        let found = explained(&[&pod], &[]);
+        assert!(found.ends_with(remedy), "{found}");
+    }
     let killed = "is: Pod/web, status: {phase: Failed, reason: Evicted, \
                   message: This node has lost the replicated volume v.}";
     let deleted = "is: PersistentVolume/v, metadata: \
