@@ -161,8 +161,10 @@ fn unresponsive_nfs_server_blocks_only_the_pods_that_use_it() {
         spec["volumes"] = json!([{"name": "data", "nfs": {"server": "files", "path": "/a"}}]);
         let hung = pod(&node, "default", "hung", spec);
         let called = program.with_extension("nfs.called");
-        node.eventually("the mount to begin", async || called.exists()).await;
-        let arguments = std::fs::read_to_string(&called).unwrap();
+        // The shell makes the file before it writes the line.
+        let read = || std::fs::read_to_string(&called).unwrap_or_default();
+        node.eventually("the mount to begin", async || read().ends_with('\n')).await;
+        let arguments = read();
         assert!(arguments.starts_with("files:/a /"), "{arguments}");
         let mut spec = web("none");
         spec["volumes"] = json!([{"name": "data", "emptyDir": {}}]);
