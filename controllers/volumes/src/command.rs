@@ -17,7 +17,7 @@ use kontiki_command::{
     session::{ConnectionArguments, Session},
 };
 use kontiki_json::json;
-use kontiki_replication::{Copies, Unpaired};
+use kontiki_replication::{Copies, Move as CopyMove, Unpaired};
 use kontiki_transfer::state::{self, Activity, LAST_BACKUP, MOVE, PROGRESS, Phase, SOURCE, Saved};
 
 pub use self::{promote::Promote, replicate::Replicate};
@@ -180,7 +180,7 @@ fn row(volume: &PersistentVolume) -> Option<Vec<String>> {
         .map_or("<none>".to_owned(), |saved| render::age(saved.time, Timestamp::now()));
     let state = match stored::<Activity>(volume, PROGRESS) {
         Some(activity) => progress::line(&activity),
-        None if annotation(volume, MOVE).is_some() || move_copies::is_under_way(volume) => {
+        None if annotation(volume, MOVE).is_some() || CopyMove::is_under_way(volume) => {
             "Moving".to_owned()
         }
         None if annotation(volume, SOURCE).is_some() => "Waiting for its data".to_owned(),

@@ -27,6 +27,10 @@ impl Move {
         serde_json::from_str(volume.annotation(Move::ANNOTATION)?).ok()
     }
 
+    pub fn is_under_way(volume: &impl Object) -> bool {
+        Move::read(volume).is_some_and(|wanted| !matches!(wanted, Move::Failed(_)))
+    }
+
     pub fn encode(&self) -> String {
         serde_json::to_string(self).expect("a move has only text")
     }

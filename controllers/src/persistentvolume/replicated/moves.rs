@@ -20,7 +20,7 @@ pub(super) fn plan(
     context: Context<'_>,
     plan: &mut Plan,
 ) {
-    let is_moving = Move::read(volume).is_some_and(|wanted| !matches!(wanted, Move::Failed(_)));
+    let is_moving = Move::is_under_way(volume);
     if is_moving {
         plan.then(next(cache, volume, context));
         plan.recheck(Promised::new(cache, context.now).recheck_after());

@@ -17,10 +17,6 @@ use crate::{moves::pods, objects};
 /// How long the controllers of evicted pods and the scheduler have to put a new one on a node.
 const REPLACEMENT_MAX: Duration = Duration::from_secs(30);
 
-pub(super) fn is_under_way(volume: &PersistentVolume) -> bool {
-    Move::read(volume).is_some_and(|wanted| !matches!(wanted, Move::Failed(_)))
-}
-
 /// Moves the volume to `target`. Without one, it takes back what was asked before.
 pub(super) async fn run(
     session: &Session,

@@ -148,13 +148,13 @@ impl Facts {
     /// if the claim is known to be replicated.
     pub(super) fn volume_of(&self, claim: &Value) -> Option<&Value> {
         let name = claim["spec"]["volumeName"].as_str()?;
-        let unseen = self.unseen.borrow().clone();
-        let found = self.get(VOLUMES, "", name);
         let provisioner = meta::annotation(claim, "volume.kubernetes.io/storage-provisioner");
-        if provisioner != Some(replicated_volumes::PROVISIONER) {
-            self.unseen.replace(unseen);
+        let uri = format!("{}/{}", VOLUMES.collection(""), segment(name));
+        let is_refused = matches!(self.answers.get(&uri), Some(Response::Failed(_)));
+        if is_refused && provisioner != Some(replicated_volumes::PROVISIONER) {
+            return None;
         }
-        let Lookup::Found(volume) = found else { return None };
+        let Lookup::Found(volume) = self.lookup(uri, VOLUMES.1) else { return None };
         Some(volume)
     }
 

@@ -282,6 +282,11 @@ mod tests {
     #[test]
     fn waiting_is_a_problem_after_five_minutes_and_failing_at_once() {
         let (pod, claim): (Problem, Problem) = (pod_problem, claim_problem);
+        let volume: Problem = volume_problem;
+        let annotated = |annotation: &str| format!("annotations: {{{annotation}}}");
+        let damaged = annotated("pv.kubernetes.io/provisioned-by: kontiki.dev/replicated");
+        let cloned = annotated("kontiki.dev/replicate: clone");
+        let bound = "status: {phase: Bound}";
         let crashing =
             "status: {containerStatuses: [{state: {waiting: {reason: CrashLoopBackOff}}}]}";
         let ready = |status: &str, since: &str| {
@@ -310,6 +315,10 @@ mod tests {
                 Some("without a volume for over 5 minutes"),
             ),
             (claim, &recent, "status: {phase: Lost}", Some("with a lost volume")),
+            (volume, &old, bound, None),
+            (volume, &damaged, bound, Some("with a damaged record of its copies")),
+            (volume, &damaged, "status: {phase: Released}", None),
+            (volume, &cloned, bound, Some("waiting for a second copy")),
         ] {
             let object = yaml(&format!("{{metadata: {{{metadata}}}, {rest}}}"));
             assert_eq!(problem(&object, now()), expected, "{object}");
