@@ -19,6 +19,7 @@ struct Sector([u8; 512]);
 pub fn check(folder: &Path, handler: &Path) -> Result<(), Error> {
     module::check_loaded()?;
     handler::check_length(handler)?;
+    module::check_release(&module::release())?;
     let mount = handler.ancestors().find_map(|path| rustix::fs::statvfs(path).ok());
     if mount.is_some_and(|mount| mount.f_flag.contains(StatVfsMountFlags::NOEXEC)) {
         let path = handler.display();

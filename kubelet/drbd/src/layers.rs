@@ -155,11 +155,11 @@ fn device_file(number: &str) -> io::Result<PathBuf> {
     Ok(Path::new("/dev").join(fs::canonicalize(sysfs(number))?.file_name().unwrap_or_default()))
 }
 
-fn sysfs(number: &str) -> PathBuf {
+pub(crate) fn sysfs(number: &str) -> PathBuf {
     Path::new("/sys/dev/block").join(number)
 }
 
-fn read_line(path: &Path) -> io::Result<String> {
+pub(crate) fn read_line(path: &Path) -> io::Result<String> {
     Ok(fs::read_to_string(path)?.trim().to_owned())
 }
 

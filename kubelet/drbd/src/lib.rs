@@ -1,8 +1,8 @@
 //! One copy of a replicated volume, on disk and in the kernel. This crate decides nothing.
 //!
 //! ```text
-//! Files -> loop device -> mirror -> multipath -> DRBD <- commands, status, calls of the handler
-//!          '------------- Layers -----------'
+//! Files -> loop device -> mirror -> multipath -> DRBD -> Front -> pods
+//!          '------------- Layers -----------'     '- commands, status, calls of the handler
 //! ```
 //!
 //! All functions block, some of them for as long as a disk does. They use the kernel's interfaces
@@ -12,6 +12,7 @@
 mod commands;
 mod error;
 mod files;
+mod front;
 pub mod handler;
 pub mod host;
 mod layers;
@@ -25,6 +26,7 @@ mod status;
 pub use commands::{Endpoints, Link};
 pub use error::Error;
 pub use files::{Files, History};
+pub use front::{Front, device_path};
 pub use layers::{Activity, Layers};
 pub use resource::Resource;
-pub use status::{Status, device_path, device_size};
+pub use status::{Status, device_size, replicated_size};

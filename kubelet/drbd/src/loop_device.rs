@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use rustix::fs::{major, minor};
+use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags, major, minor};
 
 const LOOP_CONFIGURE: libc::Ioctl = 0x4c0a;
 const LOOP_SET_CAPACITY: libc::Ioctl = 0x4c07;
@@ -29,9 +29,11 @@ pub(crate) struct LoopDevice(File);
 
 #[expect(unsafe_code, reason = "rustix has no functions for these ioctls")]
 impl LoopDevice {
-    /// Attaches a file with direct I/O. Fails if its disk does not allow that.
+    /// Attaches a file with direct I/O and synchronous writes. Fails if its disk does not allow that.
     pub(crate) fn attach(path: &Path) -> io::Result<LoopDevice> {
         let file = File::options().read(true).write(true).open(path)?;
+        // No flush arrives here. The attribute is set each time, because copying a file drops it.
+        ioctl_setflags(&file, ioctl_getflags(&file)? | IFlags::SYNC)?;
         let control = File::open("/dev/loop-control")?;
         let mut config: Config = [0; 76];
         config[FILE] = file.as_raw_fd().cast_unsigned();

@@ -2,7 +2,7 @@
 
 use std::{fs::File, io, os::fd::AsRawFd};
 
-use rustix::fs::{major, minor};
+use rustix::fs::{major, makedev, minor};
 
 const BUFFER_SIZE: usize = 2048;
 /// The size of the kernel's `dm_ioctl`, and the offsets of its fields.
@@ -20,6 +20,7 @@ const NAME_LENGTH_MAX: usize = 127;
 const TARGET_SIZE: usize = 40;
 const TARGET_TYPE: usize = 24;
 
+const CHOSEN_NUMBER: u32 = 1 << 3;
 const SKIP_LOCKFS: u32 = 1 << 10;
 const NO_FLUSH: u32 = 1 << 11;
 /// Tells udev's rules to leave the device alone. They would read it, which may hang, and offer its
@@ -45,9 +46,17 @@ pub(crate) struct Table<'a> {
 
 /// Makes a device, and returns it as `MAJOR:MINOR`.
 pub(crate) fn create(name: &str, table: &Table<'_>) -> io::Result<String> {
-    let created = call(Command::Create, name, &[])?;
+    let number = create_empty(name, None)?;
     load(name, table)?;
-    Ok(number(&created))
+    Ok(number)
+}
+
+/// Makes a device without a table, and returns it as `MAJOR:MINOR`.
+pub(crate) fn create_empty(name: &str, minor: Option<u32>) -> io::Result<String> {
+    let flags = if minor.is_some() { CHOSEN_NUMBER } else { 0 };
+    let mut buffer = encode(Command::Create, flags, name, &[])?;
+    put(&mut buffer, DEVICE, &makedev(0, minor.unwrap_or_default()).to_ne_bytes());
+    Ok(number(&exchange(Command::Create, buffer)?))
 }
 
 /// Replaces a device's table. This waits for the accesses that are under way.
@@ -59,7 +68,7 @@ pub(crate) fn load(name: &str, table: &Table<'_>) -> io::Result<()> {
 /// Replaces a device's table, and passes held accesses to the new one instead of failing them.
 pub(crate) fn load_holding(name: &str, table: &Table<'_>) -> io::Result<()> {
     prepare(name, table)?;
-    call_with_flags(Command::Resume, NO_FLUSH, name, &[]).map(drop)
+    exchange(Command::Resume, encode(Command::Resume, NO_FLUSH, name, &[])?).map(drop)
 }
 
 fn prepare(name: &str, table: &Table<'_>) -> io::Result<()> {
@@ -113,11 +122,10 @@ fn put(buffer: &mut [u8], offset: usize, bytes: &[u8]) {
 }
 
 fn call(command: Command, name: &str, data: &[u8]) -> io::Result<Vec<u8>> {
-    call_with_flags(command, 0, name, data)
+    exchange(command, encode(command, 0, name, data)?)
 }
 
-#[expect(unsafe_code, reason = "rustix has no functions for these ioctls")]
-fn call_with_flags(command: Command, flags: u32, name: &str, data: &[u8]) -> io::Result<Vec<u8>> {
+fn encode(command: Command, flags: u32, name: &str, data: &[u8]) -> io::Result<Vec<u8>> {
     if name.len() > NAME_LENGTH_MAX || HEADER_SIZE + data.len() >= BUFFER_SIZE {
         return Err(io::ErrorKind::InvalidFilename.into());
     }
@@ -135,6 +143,12 @@ fn call_with_flags(command: Command, flags: u32, name: &str, data: &[u8]) -> io:
     }
     put(&mut buffer, NAME, name.as_bytes());
     put(&mut buffer, HEADER_SIZE, data);
+    Ok(buffer)
+}
+
+/// Sends what [`encode`] has made, and returns the reply.
+#[expect(unsafe_code, reason = "rustix has no functions for these ioctls")]
+fn exchange(command: Command, mut buffer: Vec<u8>) -> io::Result<Vec<u8>> {
     let control = File::options().read(true).write(true).open("/dev/mapper/control")?;
     let request = rustix::ioctl::opcode::read_write::<[u8; HEADER_SIZE]>(0xfd, command as u8);
     // SAFETY: the kernel reads and writes no more bytes than the header states.

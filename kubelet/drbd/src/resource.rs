@@ -1,9 +1,10 @@
-//! The DRBD resource of a copy, with the layers below it. Each operation can be repeated.
+//! The DRBD resource of a copy, with the devices below and above it. Each operation can be repeated.
 
 use std::{fs, ops::Range, path::Path, sync::Mutex, thread, time::Duration};
 
 use crate::{
-    Error, Files, Layers, Link, Status, commands, error::cannot, files::CheckRoom, handler, module,
+    Error, Files, Front, Layers, Link, Status, commands, error::cannot, files::CheckRoom, handler,
+    module,
 };
 
 /// Administrators count their own devices from 0, and LINSTOR from 1000.
@@ -15,6 +16,7 @@ pub struct Resource {
     pub name: String,
     /// The layers of the data and of the metadata.
     pub layers: [Layers; 2],
+    pub front: Front,
 }
 
 impl Resource {
@@ -22,7 +24,7 @@ impl Resource {
     pub fn new(volume: &str) -> Resource {
         let name = format!("kontiki-{volume}");
         let layers = ["data", "metadata"].map(|file| Layers::new(format!("{name}-{file}")));
-        Resource { name, layers }
+        Resource { front: Front::new(&name), name, layers }
     }
 
     /// Returns the number of the device, if it exists.
@@ -91,6 +93,7 @@ impl Resource {
 
     /// Makes the device a secondary. Fails while it is open.
     pub fn demote(&self, minor: u32) -> Result<(), Error> {
+        self.front.remove()?;
         commands::set_role(minor, false)
     }
 

@@ -1,9 +1,6 @@
 //! The state of a device, from `/proc/drbd`. Unlike DRBD's commands, that file waits for no lock.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{fs, path::Path};
 
 use crate::{Error, error::cannot};
 
@@ -35,8 +32,9 @@ pub struct Status {
     pub differing_bytes: u64,
 }
 
-pub fn device_path(minor: u32) -> PathBuf {
-    PathBuf::from(format!("/dev/drbd{minor}"))
+/// Returns the bytes of DRBD's own device.
+pub fn replicated_size(minor: u32) -> u64 {
+    device_size(Path::new(&format!("/dev/drbd{minor}")))
 }
 
 /// Returns the bytes of a block device without opening it, or 0 if it does not exist.

@@ -162,7 +162,7 @@ mod tests {
     #[tokio::test]
     async fn pod_waits_until_the_gate_opens_and_never_returns_after_a_loss() {
         let gate = Gate::default();
-        let device = PathBuf::from("/dev/drbd7700");
+        let device = PathBuf::from("/dev/dm-7700");
         let mut entering = Box::pin(gate.enter("a"));
         assert!(poll!(&mut entering).is_pending() && gate.has_waiters());
         gate.open(device.clone(), BTreeSet::new());

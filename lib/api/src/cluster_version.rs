@@ -55,7 +55,7 @@ features! {
     RoleLabel             6 "servers label their Nodes `node-role.kubernetes.io/control-plane`",
     DnsService            6 "the Service `kube-dns`",
     KubeletFolder         6 "new nodes mount `/var/lib/kubelet`",
-    ReplicatedVolumes     6 "replicated volumes, which are unfinished",
+    ReplicatedVolumes     6 "replicated volumes",
 }
 
 /// The version that this release announces.

@@ -47,8 +47,8 @@ impl Provisioner {
         } else if holders < 2 {
             format!(
                 "it needs two nodes that can hold a copy, and there are {holders}. Such a node has \
-                 the kernel module drbd and its local volumes on ext4 or XFS. Install a kernel with \
-                 that module, and restart Kontiki"
+                 the kernel module drbd, Linux 6.0 or later, and its local volumes on ext4 or XFS. \
+                 Install such a kernel, and restart Kontiki"
             )
         } else if class.field("allowedTopologies").as_array().is_some_and(|all| !all.is_empty()) {
             "allowedTopologies is not supported by the provisioner".to_owned()

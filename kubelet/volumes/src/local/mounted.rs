@@ -59,7 +59,7 @@ impl Mounted {
         Ok(Mounted(root))
     }
 
-    /// Returns a mount of the DRBD device over the data of a copy, or `None` if it has none.
+    /// Returns a mount of the volume that has this copy, or `None` if it has none.
     pub(crate) fn find_copy(data: &Path) -> io::Result<Option<(PathBuf, Mounted)>> {
         let resource = Resource::new(volume_of_copy(data).ok_or(io::ErrorKind::InvalidFilename)?);
         let Some(number) = resource.minor().map_err(io::Error::other)? else { return Ok(None) };

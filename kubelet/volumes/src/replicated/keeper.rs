@@ -333,7 +333,7 @@ fn revision(volume: &PersistentVolume) -> Option<u64> {
     volume.metadata.resource_version.as_ref()?.parse().ok()
 }
 
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, kontiki_kubelet_drbd::Error> + Send + 'static,
 ) -> Result<T, Error> {
     Ok(in_background(move || Ok(work())).await??)

@@ -11,11 +11,11 @@ use std::{
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::{Object, local_volumes::PROVISIONED_BY, replicated_volumes::PROVISIONER};
-use kontiki_kubelet_drbd::device_size;
+use kontiki_kubelet_drbd::{Resource, device_size};
 use kontiki_replication::{Side, StoredRecord};
 use tokio::time::timeout;
 
-use super::record::Snapshot;
+use super::{keeper::blocking, record::Snapshot};
 use crate::{
     Error, VolumeManager, filesystem,
     gate::Gate,
@@ -108,6 +108,8 @@ async fn grow_file_system(
     let name = volume.spec_name();
     let device = manager.copies.gate(name).device_of(&volume.pod_uid);
     let device = device.ok_or_else(|| Error::NotReady { name: name.to_owned() })?;
+    let front = Resource::new(name).front;
+    blocking(move || front.enlarge()).await?;
     if device_size(&device) < size {
         return Err(Error::CopiesNotGrown);
     }

@@ -21,7 +21,7 @@ const DIGEST: &str = "sha256sum < disk/image";
 
 type Case = (&'static str, fn(&Pair<'_>) -> Result<()>);
 
-const CASES: [Case; 9] = [
+const CASES: [Case; 11] = [
     ("a writer goes on alone if its handler agrees", goes_on_alone),
     ("a held writer resumes when its peer is back", resumes_with_peer),
     ("a rebooted standby takes over, and the loser's held write looks successful", takeover),
@@ -31,6 +31,9 @@ const CASES: [Case; 9] = [
     ("a held write succeeds when a rebooted peer connects", meets_rebooted_peer),
     ("an inconsistent peer is left without the handler", inconsistent_peer),
     ("an empty flush does not wait for the peer", empty_flush),
+    ("each write reaches the disk without a flush", synchronous_writes),
+    // Only a reboot ends this one.
+    ("an empty flush that meets the loss of the peer never ends", lost_flush),
 ];
 
 pub(super) fn check(cluster: &Cluster) -> Result<()> {
@@ -45,9 +48,11 @@ pub(super) fn check(cluster: &Cluster) -> Result<()> {
         pair.renew().and_then(|()| case(&pair)).context(name)?;
         cluster.progress.log(name);
     }
-    GUESTS
-        .into_iter()
-        .try_for_each(|guest| pair.run(guest, "down; tool nft flush ruleset").map(drop))
+    pair.run(STANDBY, "down; tool nft flush ruleset")?;
+    let boot = WRITER.boot_id()?;
+    WRITER.run("sync -f /srv")?;
+    WRITER.monitor("system_reset")?;
+    WRITER.wait_for_boot(&boot)
 }
 
 fn goes_on_alone(pair: &Pair<'_>) -> Result<()> {
@@ -138,6 +143,27 @@ fn empty_flush(pair: &Pair<'_>) -> Result<()> {
     pair.after(WRITER, "write", &format!("{IN_SYNC} acknowledged"))?;
     pair.run(STANDBY, "drop_packets")?;
     pair.expect(WRITER, "sync -d /dev/drbd0; write; sleep 1; state", IN_SYNC)
+}
+
+fn synchronous_writes(pair: &Pair<'_>) -> Result<()> {
+    // The first writes allocate blocks, which the journal may flush for its own reasons.
+    pair.run(WRITER, "flushes_for_writes 50")?;
+    let flushes: u32 = pair.run(WRITER, "flushes_for_writes 50")?.parse()?;
+    ensure!(flushes >= 50, "50 writes have caused {flushes} flushes");
+    let script = "chattr -S disk/image; flushes_for_writes 50; chattr +S disk/image";
+    let flushes: u32 = pair.run(WRITER, script)?.parse()?;
+    ensure!(flushes < 25, "without the attribute, 50 writes have caused {flushes} flushes");
+    Ok(())
+}
+
+fn lost_flush(pair: &Pair<'_>) -> Result<()> {
+    let flush = "(sync -d /dev/drbd0 && touch flushed) > flush.log 2>&1 &";
+    pair.run(WRITER, &format!("dmsetup suspend --nolockfs image-mirror; {flush} sleep 2"))?;
+    pair.run(STANDBY, "disconnect")?;
+    pair.after(WRITER, ":", HELD)?;
+    let release = "dmsetup resume image-mirror; sleep 2; drbd resume-io 0; write";
+    pair.after(WRITER, release, &format!("{HELD} acknowledged"))?;
+    pair.expect(WRITER, "sleep 2; [ ! -e flushed ]; grep -o 'ap:[0-9]*' /proc/drbd", "ap:1")
 }
 
 /// The device on both guests.

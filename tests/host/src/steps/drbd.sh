@@ -110,6 +110,14 @@ write() {
     (dd if=/dev/urandom of=/dev/drbd0 bs=256K count=1 iflag=fullblock oflag=direct && touch acknowledged) > write.log 2>&1 &
 }
 
+# flushes_for_writes COUNT: writes blocks one by one, and prints how often their disk was flushed.
+flushes_for_writes() {
+    statistics=/sys/block/$(basename "$(findmnt --noheadings --output=SOURCE disk)")/stat
+    before=$(awk '{ print $16 }' "$statistics")
+    dd if=/dev/zero of=/dev/drbd0 bs=4K count="$1" oflag=direct status=none
+    awk -v before="$before" '{ print $16 - before }' "$statistics"
+}
+
 # Prints connection, role, disks, and whether the last write has succeeded.
 state() {
     echo "$(drbd cstate 0) $(drbd role 0) $(drbd dstate 0)"

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
-use kontiki_kubelet_drbd::{Files, History, Resource, device_path};
+use kontiki_kubelet_drbd::{Files, History, Resource};
 use kontiki_replication::{Action, Device};
 use tokio::time::Instant;
 
@@ -55,7 +55,10 @@ impl Keeper<'_> {
                     joining.await.map_or_else(Outcome::Stalled, |()| Outcome::Joined { pair })
                 }));
             }
-            Action::Open => self.gate.open(device_path(minor), BTreeSet::new()),
+            Action::Open => {
+                let device = blocking(move || resource.front.open(minor)).await?;
+                self.gate.open(device, BTreeSet::new());
+            }
             Action::Close => self.close().await?,
             Action::Connect { discards } => {
                 let Some(link) = self.link.clone() else { return Ok(()) };

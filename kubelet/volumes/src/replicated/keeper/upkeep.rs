@@ -5,7 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use kontiki_base::errors::error_chain;
 use kontiki_client::{EventType, Regarding};
-use kontiki_kubelet_drbd::{Status, device_path, device_size};
+use kontiki_kubelet_drbd::{Status, replicated_size};
 use kontiki_replication::{Action, Device, StoredRecord};
 use tokio::time::Instant;
 
@@ -40,7 +40,7 @@ impl Keeper<'_> {
         let sizes = Sizes {
             wanted: snapshot.size().unwrap_or_default(),
             files: seen.activities[0].bytes,
-            device: self.minor.map_or(0, |minor| device_size(&device_path(minor))),
+            device: self.minor.map_or(0, replicated_size),
         };
         let facts = Facts {
             stored,
