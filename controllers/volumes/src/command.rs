@@ -197,3 +197,25 @@ fn row(volume: &PersistentVolume) -> Option<Vec<String>> {
     let state = problem.map(|problem| format!("{state}, but {problem}")).unwrap_or(state);
     Some(vec![claim.namespace, claim.name, name, node, capacity, backup, state])
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volume_with_a_damaged_record_is_listed() {
+        let volume = serde_json::json!({
+            "metadata": {"name": "pvc-1", "annotations": {
+                "pv.kubernetes.io/provisioned-by": "kontiki.dev/replicated",
+                "kontiki.dev/replication": "{",
+            }},
+            "spec": {"capacity": {"storage": "1Gi"}, "claimRef": {"namespace": "a", "name": "b"}},
+            "status": {"phase": "Bound"},
+        });
+        let cells = row(&serde_json::from_value(volume).unwrap()).unwrap();
+        assert_eq!(
+            cells.join("|"),
+            "a|b|pvc-1|<unknown>|1Gi|<none>|Bound, but the record of its copies is damaged"
+        );
+    }
+}
