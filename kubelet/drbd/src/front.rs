@@ -42,6 +42,11 @@ impl Front {
         Ok(device_path(minor))
     }
 
+    /// Returns whether pods can have the device, which is not so after half a promotion or demotion.
+    pub fn is_made(minor: u32) -> bool {
+        device_size(&device_path(minor)) > 0
+    }
+
     /// Makes the devices as large as DRBD's is now. This waits as long as writes are held.
     pub fn enlarge(&self) -> Result<(), Error> {
         let enlarge = || {
@@ -51,6 +56,8 @@ impl Front {
             // An open device cannot be removed, and two growths at once would uncover both devices.
             let device = File::open(device_path(minor))?;
             device.lock()?;
+            // An interrupted growth may have left the upper device with a cache.
+            self.stack(minor, |_| false)?;
             let wanted = replicated_size(minor);
             self.stack(minor, |bytes| bytes < wanted)
         };
@@ -66,7 +73,6 @@ impl Front {
     }
 
     fn stack(&self, minor: u32, needs_table: impl Fn(u64) -> bool) -> io::Result<()> {
-        let sectors = replicated_size(minor) / 512;
         let mut below = read_line(Path::new(&format!("/sys/block/drbd{minor}/dev")))?;
         // The upper device has DRBD's number. The kernel would give a low number to the next device
         // of any kind, which a container that starts late could then write to.
@@ -75,13 +81,13 @@ impl Front {
                 Some(number) => number,
                 None => mapper::create_empty(name, wanted_minor)?,
             };
-            // The kernel shows a device only once it has a table.
-            let folder = sysfs(&number);
-            if needs_table(fs::canonicalize(&folder).map_or(0, |found| device_size(&found))) {
+            if needs_table(size_by_number(&number)) {
+                // A lower device that has outlasted the upper one may be smaller than DRBD's.
+                let sectors = size_by_number(&below) / 512;
                 let parameters = format!("{below} 0");
                 mapper::load(name, &Table { sectors, target: "linear", parameters })?;
             }
-            let cache = folder.join("queue/write_cache");
+            let cache = sysfs(&number).join("queue/write_cache");
             // A change of a queue may wait for its accesses, so it is not repeated.
             if read_line(&cache)? != "write through" {
                 fs::write(cache, "write through")?;
@@ -90,4 +96,9 @@ impl Front {
         }
         Ok(())
     }
+}
+
+/// Returns 0 for a device without a table, which the kernel does not show yet.
+fn size_by_number(number: &str) -> u64 {
+    fs::canonicalize(sysfs(number)).map_or(0, |found| device_size(&found))
 }

@@ -36,6 +36,7 @@ pub(crate) const STEPS: &[Step] = &[
     ("drbd", drbd::check),
     ("replication", replication::check),
     ("replication-commands", replication::commands::check),
+    ("replication-leftovers", replication::leftovers::check),
     ("replication-upkeep", replication::upkeep::check),
     ("replication-rebuild", replication::rebuild::check),
     ("replication-data", replication::data::check),

@@ -14,7 +14,9 @@ use futures::future::{BoxFuture, OptionFuture};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_client::{ObjectKey, Store};
-use kontiki_kubelet_drbd::{Files, Layers, Link, Resource, Status, device_path, handler::Calls};
+use kontiki_kubelet_drbd::{
+    Files, Front, Layers, Link, Resource, Status, device_path, handler::Calls,
+};
 use kontiki_replication::{
     Action, Answer, Connection, Device, Move, Record, Request, Side, Step, StoredRecord,
     answer_handler, next_step,
@@ -154,7 +156,8 @@ impl Keeper<'_> {
             .filter(|record| record.volume.spec_name() == self.name)
             .map(|record| record.volume.pod_uid)
             .collect();
-        if Status::read(minor)?.is_primary && !users.is_empty() {
+        // Without the device, these are records of pods that have ended.
+        if Status::read(minor)?.is_primary && !users.is_empty() && Front::is_made(minor) {
             self.gate.open(device_path(minor), users);
         }
         Ok(())

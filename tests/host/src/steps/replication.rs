@@ -6,6 +6,7 @@ pub(super) mod commands;
 pub(super) mod data;
 mod faults;
 mod ledger;
+pub(super) mod leftovers;
 pub(super) mod moves;
 pub(super) mod rebuild;
 pub(super) mod removal;
