@@ -13,7 +13,7 @@ use std::{
 use crate::{
     Error, device_size,
     error::cannot,
-    layers::{read_line, sysfs},
+    layers::{configure_queue, read_line, set_in_queue, sysfs},
     mapper::{self, Table},
     replicated_size,
 };
@@ -87,11 +87,9 @@ impl Front {
                 let parameters = format!("{below} 0");
                 mapper::load(name, &Table { sectors, target: "linear", parameters })?;
             }
-            let cache = sysfs(&number).join("queue/write_cache");
-            // A change of a queue may wait for its accesses, so it is not repeated.
-            if read_line(&cache)? != "write through" {
-                fs::write(cache, "write through")?;
-            }
+            set_in_queue(&number, "write_cache", "write through")?;
+            // After an interrupted growth, the devices below DRBD lack these settings.
+            configure_queue(&number)?;
             below = number;
         }
         Ok(())

@@ -137,12 +137,19 @@ fn multipath_table(sectors: u64, mirror: &str) -> Table<'static> {
     Table { sectors, target: "multipath", parameters }
 }
 
-fn configure_queue(number: &str) -> io::Result<()> {
+/// Each new table undoes these settings, or takes them from the device below.
+pub(crate) fn configure_queue(number: &str) -> io::Result<()> {
     // A discard would give the file's reserved space away.
-    fs::write(sysfs(number).join("queue/discard_max_bytes"), "0")?;
+    set_in_queue(number, "discard_max_bytes", "0")?;
     // A page that changes while it is being sent would make the copies differ. DRBD asks for
-    // stable pages itself, but some kernels replace its flags by those of this device.
-    fs::write(sysfs(number).join("queue/stable_writes"), "1")
+    // stable pages itself, but some kernels replace its flags by those of the device below.
+    set_in_queue(number, "stable_writes", "1")
+}
+
+pub(crate) fn set_in_queue(number: &str, setting: &str, value: &str) -> io::Result<()> {
+    let path = sysfs(number).join("queue").join(setting);
+    // A change of a queue may wait for its accesses, so it is not repeated.
+    if read_line(&path)? == value { Ok(()) } else { fs::write(path, value) }
 }
 
 /// Returns the loop device below a mirror, as `MAJOR:MINOR`.

@@ -69,7 +69,7 @@ impl Resource {
         promoted
     }
 
-    /// Grows the files and their layers. The size of the data's layers shows that all is done.
+    /// Grows the files and their layers. The size of the data's layers shows that they have grown.
     pub fn enlarge(&self, files: &Files, size: u64, check_room: CheckRoom) -> Result<(), Error> {
         files.enlarge(size, check_room)?;
         let [data, metadata] = &self.layers;

@@ -10,7 +10,6 @@ use super::{
 };
 use crate::cluster::{Cluster, get, kubectl, pods, text};
 
-const MEBIBYTES: u64 = 104;
 const REMOVE: &str = "LD_LIBRARY_PATH=/srv/layers/drbd/usr/lib/x86_64-linux-gnu \
     /srv/layers/drbd/usr/sbin/dmsetup remove --retry --noudevsync";
 
@@ -50,14 +49,22 @@ fn lower_device_is_smaller(cluster: &Cluster, roles: &Fault, upper: &str) -> Res
         ensure!(pods("app=db")?.is_empty(), "it is there");
         Ok(())
     })?;
-    let size = format!("{MEBIBYTES}Mi");
+    let lower_size = "cat /sys/block/drbd7700/holders/*/size";
+    let former_sectors = roles.writer.run(lower_size)?;
+    let mebibytes = (former_sectors.parse::<u64>()? >> 11) + 4;
+    let size = format!("{mebibytes}Mi");
     let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
     kubectl(&format!("patch pvc data-db-0 -p {patch}"))?;
-    let sectors = (MEBIBYTES << 11).to_string();
+    let sectors = (mebibytes << 11).to_string();
     cluster
         .wait("DRBD has grown", || roles.writer.expect("cat /sys/block/drbd7700/size", &sectors))?;
     keep_from_standby(cluster, roles)?;
-    roles.writer.run(&format!("{REMOVE} {upper}"))?;
+    roles.writer.expect(lower_size, &former_sectors)?;
+    // An interrupted growth of the files can also leave DRBD without stable pages.
+    roles.writer.run(&format!(
+        "{REMOVE} {upper}
+        cd /sys/block/drbd7700; echo 0 | tee queue/stable_writes holders/*/queue/stable_writes"
+    ))?;
     restart_agent(roles)?;
     kubectl("scale statefulset db --replicas=1")?;
     wait_for_pod(cluster, roles)?;
@@ -66,7 +73,8 @@ fn lower_device_is_smaller(cluster: &Cluster, roles: &Fault, upper: &str) -> Res
         ensure!(claim["status"]["capacity"]["storage"] == size, "{}", claim["status"]);
         Ok(())
     })?;
-    roles.writer.expect("cat /sys/block/dm-7700/size", &sectors)
+    let upper_state = "cd /sys/block/dm-7700; cat size queue/stable_writes";
+    roles.writer.expect(upper_state, &format!("{sectors} 1"))
 }
 
 fn restart_agent(roles: &Fault) -> Result<()> {
