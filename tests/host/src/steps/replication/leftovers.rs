@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use super::{
-    faults::{self, Fault, Harm, Role},
+    faults::{self, Fault, Role},
     ledger::Ledger,
     volume, wait_until_equal, wait_until_healed,
 };
@@ -30,7 +30,7 @@ pub(in crate::steps) fn check(cluster: &Cluster) -> Result<()> {
 
 /// The agent still has the record of a pod that has ended.
 fn record_outlasts_devices(cluster: &Cluster, roles: &Fault, upper: &str) -> Result<()> {
-    keep_from_standby(cluster, roles)?;
+    keep_from_standby(roles)?;
     roles.writer.run("systemctl kill --kill-whom=main -s STOP kontiki-agent")?;
     kubectl("delete pod db-0 --force")?;
     roles.writer.run(&format!(
@@ -58,7 +58,7 @@ fn lower_device_is_smaller(cluster: &Cluster, roles: &Fault, upper: &str) -> Res
     let sectors = (mebibytes << 11).to_string();
     cluster
         .wait("DRBD has grown", || roles.writer.expect("cat /sys/block/drbd7700/size", &sectors))?;
-    keep_from_standby(cluster, roles)?;
+    keep_from_standby(roles)?;
     roles.writer.expect(lower_size, &former_sectors)?;
     // An interrupted growth of the files can also leave DRBD without stable pages.
     roles.writer.run(&format!(
@@ -82,14 +82,9 @@ fn restart_agent(roles: &Fault) -> Result<()> {
     roles.writer.run(script).map(drop)
 }
 
-/// A takeover or a handover would make new devices, and so hide the fault.
-fn keep_from_standby(cluster: &Cluster, roles: &Fault) -> Result<()> {
-    roles.inflict(cluster, Harm::NoServer(Role::Standby))?;
-    cluster.wait("the standby is judged lost", || {
-        let node = get(&format!("nodes/{}", roles.guest(Role::Standby).name))?;
-        ensure!(!node["spec"]["taints"][0].is_null(), "it has no taint");
-        Ok(())
-    })
+/// A handover would make new devices, and so hide the fault.
+fn keep_from_standby(roles: &Fault) -> Result<()> {
+    kubectl(&format!("cordon {}", roles.guest(Role::Standby).name)).map(drop)
 }
 
 fn wait_for_pod(cluster: &Cluster, roles: &Fault) -> Result<()> {
