@@ -158,7 +158,7 @@ fn sign(token: &Secret, content: &str) -> Option<(String, String)> {
     // kubeadm compares the whole text with its own signature, so the header must have these bytes.
     let header = URL_SAFE_NO_PAD.encode(format!(r#"{{"alg":"HS256","kid":"{id}"}}"#));
     let message = format!("{header}.{}", URL_SAFE_NO_PAD.encode(content));
-    let key = EncodingKey::from_secret(secret.as_bytes());
+    let key = EncodingKey::from_secret(secret.as_bytes()).ok()?;
     let signature = jsonwebtoken::crypto::sign(message.as_bytes(), &key, Algorithm::HS256).ok()?;
     Some((id, format!("{header}..{signature}")))
 }

@@ -82,7 +82,7 @@ impl Controller for DaemonSetController {
 fn daemon_sets_of(cache: &ClusterCache, pod: &CachedPod) -> Vec<Key> {
     if let Some(owner) = pods::controller_of(&pod.metadata) {
         let key = Key::new(pod.namespace(), owner.name.as_str());
-        return Some(key).filter(|_| owner.kind == "DaemonSet").into_iter().collect();
+        return (owner.kind == "DaemonSet").then_some(key).into_iter().collect();
     }
     let selects = |one: &&std::sync::Arc<DaemonSet>| {
         one.spec.as_ref().is_some_and(|spec| {

@@ -22,15 +22,14 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     append(value, bytes)
 }
 
-/// Appends the encoding of a value. Uses `to_io`, because `to_extend` copies byte by byte.
-fn append<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
-    postcard::to_io(value, bytes).expect("encoding into memory cannot fail")
+/// Appends the encoding of a value. It does not use `to_extend`, which copies byte by byte.
+pub(crate) fn append<T: Serialize>(value: &T, bytes: Vec<u8>) -> Vec<u8> {
+    postcard::serialize_with_flavor(value, bytes).expect("encoding into memory cannot fail")
 }
 
 /// The encoded size of a value.
 pub(crate) fn size<T: Serialize>(value: &T) -> usize {
-    let size = postcard::ser_flavors::Size::default();
-    postcard::serialize_with_flavor(value, size).expect("counting bytes cannot fail")
+    postcard::serialized_size(value).expect("counting bytes cannot fail")
 }
 
 /// Decodes a value of [`encode`]. `what` names it in errors.

@@ -160,7 +160,7 @@ impl Timing {
             replication_lag_threshold: LOG_ENTRIES_KEPT + SNAPSHOT_ENTRIES,
             // Followers may write entries before they are durable on the leader.
             broadcast_submitted_on_append: Some(true),
-            backoff: "50ms 100ms ..500ms".to_owned(),
+            backoff: Some("50ms 100ms ..500ms".to_owned()),
             ..openraft::Config::default()
         }
         .validate()

@@ -28,6 +28,7 @@ mod snapshot;
 mod tls;
 mod traffic;
 mod transport;
+mod vote_request;
 
 /// Generated from `proto/peer.proto`.
 #[expect(

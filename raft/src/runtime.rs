@@ -13,10 +13,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-pub(crate) use self::{
-    for_openraft::{CALL_GRACE, RaftRuntime},
-    worker::Worker,
-};
+pub(crate) use self::{for_openraft::RaftRuntime, worker::Worker};
 
 /// The scheduling priority that Raft's threads ask for, so that they run before the API server's.
 const RAFT_NICE: i32 = -10;

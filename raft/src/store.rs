@@ -24,6 +24,7 @@ mod peer_requests;
 mod propose;
 mod read_index;
 mod retention;
+mod server_changes;
 mod serving;
 mod status;
 mod topics;
@@ -83,6 +84,8 @@ struct Inner {
     isolated: watch::Sender<bool>,
     fence: watch::Sender<Option<Fence>>,
     stall_detector: Arc<StallDetector>,
+    /// Until when the last transfer of the leadership may take.
+    handover_until: Mutex<Option<tokio::time::Instant>>,
     /// Serializes changes of the membership.
     membership: tokio::sync::Mutex<()>,
     read_indexes: ReadIndexes,

@@ -18,8 +18,6 @@
 //! `KONTIKI_ETCD` names an etcd to use instead of Debian's. `KONTIKI_PARITY_STAND_IN` names an etcd
 //! that takes Kontiki's place, to show how etcd differs from itself.
 
-#![expect(clippy::unwrap_used, reason = "a test")]
-
 mod answer;
 mod etcdctl;
 mod generate;

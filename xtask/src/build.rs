@@ -89,7 +89,7 @@ pub(crate) fn release_for(environment: &Environment, arch: Arch) -> Result<PathB
     let mut binary = Profile::Release.binary(environment, "kontiki");
     if arch.is_foreign() {
         let target = environment.target.join(arch.name());
-        cross::configure(environment, &mut cargo)?;
+        cross::configure(&mut cargo)?;
         cargo.envs(prebuilt::ensure_foreign(environment, arch)?).env("CARGO_TARGET_DIR", &target);
         binary = target.join(cross::TARGET).join("release/kontiki");
     }

@@ -19,9 +19,10 @@ use crate::{
 const EXEMPT: &str = include_str!("../lint/exempt.txt");
 const ESLINT_CONFIG: (&str, &str) =
     ("eslint.config.mjs", include_str!("../lint/eslint.config.mjs"));
-/// ESLint 9 is the last version that runs on the Node.js of Debian 12.
+/// The oldest major version of Node.js that runs the tools.
+const NODE_MAJOR: u32 = 26;
 const NPM_PACKAGES: [&str; 4] =
-    ["eslint@9.39.1", "@eslint/js@9.39.1", "globals@16.3.0", "typescript@5.9.3"];
+    ["eslint@10.17.0", "@eslint/js@10.0.1", "globals@17.16.0", "typescript@7.1.2"];
 const TSC_FLAGS: &str = "--allowJs --checkJs --noEmit --strict --skipLibCheck --pretty false \
                          --target es2023 --module es2022 --moduleResolution bundler";
 
@@ -41,13 +42,11 @@ pub(crate) fn run(environment: &Environment, _arguments: &[String]) -> Result<()
 pub(crate) fn ensure_tools(environment: &Environment) -> Result<()> {
     python::LINTERS.ensure(environment)?;
     packages::ensure(&[("shellcheck", "the linter of shell scripts")])?;
+    check_node(capture(Command::new("node").arg("--version")).ok().as_deref())?;
     let directory = npm_directory(environment);
     let record = directory.join("installed");
     let wanted = NPM_PACKAGES.join(" ");
     if fs::read_to_string(&record).ok().as_ref() != Some(&wanted) {
-        if Command::new("npm").arg("--version").output().is_err() {
-            packages::ensure(&[("npm", "the linter of JavaScript")])?;
-        }
         say(&format!("installing {wanted}"));
         fs::create_dir_all(&directory)?;
         let mut npm = Command::new("npm");
@@ -56,6 +55,18 @@ pub(crate) fn ensure_tools(environment: &Environment) -> Result<()> {
         fs::write(record, wanted)?;
     }
     fs::write(directory.join(ESLINT_CONFIG.0), ESLINT_CONFIG.1).context("cannot configure ESLint")
+}
+
+/// Checks the output of `node --version`, which is `None` if there is no such program.
+fn check_node(version: Option<&str>) -> Result<()> {
+    let version = version.map_or("none", str::trim);
+    let major = version.trim_start_matches('v').split('.').next().and_then(|n| n.parse().ok());
+    ensure!(
+        major >= Some(NODE_MAJOR),
+        "the linters of JavaScript need Node.js {NODE_MAJOR}, and PATH has {version}; install it \
+         from https://nodejs.org"
+    );
+    Ok(())
 }
 
 fn npm_directory(environment: &Environment) -> PathBuf {
@@ -146,6 +157,15 @@ mod tests {
         }
         let paths: Vec<String> = files.iter().map(|(path, _)| (*path).to_owned()).collect();
         check(&Environment::discover().unwrap(), root.path(), &paths).unwrap().join("\n")
+    }
+
+    #[test]
+    fn a_missing_or_old_node_is_named() {
+        check_node(Some("v26.15.1\n")).unwrap();
+        for (version, named) in [(Some("v18.20.4\n"), "has v18.20.4;"), (None, "has none;")] {
+            let error = check_node(version).unwrap_err().to_string();
+            assert!(error.contains(named), "{error}");
+        }
     }
 
     #[test]

@@ -13,6 +13,7 @@ pub(crate) type Package = (&'static str, &'static str);
 pub(crate) const BUILD: &[Package] = &[
     ("clang", "RocksDB"),
     ("libclang-dev", "RocksDB's bindings"),
+    ("libprotobuf-dev", "the definitions that those of etcd's client import"),
     ("make", "jemalloc"),
     ("protobuf-compiler", "containerd's and CRI's definitions"),
 ];

@@ -43,7 +43,7 @@ impl FaultyStore {
         let Some(Op::Put(put)) = txn.success.first() else { return Ok(()) };
         let is_left = |left: usize| left.checked_sub(1);
         if !put.key.starts_with(b"/registry/deployments/")
-            || self.lost_races.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_left).is_err()
+            || self.lost_races.try_update(Ordering::Relaxed, Ordering::Relaxed, is_left).is_err()
         {
             return Ok(());
         }

@@ -66,7 +66,7 @@ impl ProductArgs {
         let peer = self.peer.as_ref();
         let peer =
             peer.map(|program| Product::Etcd { program: program.clone(), flags: Vec::new() });
-        [Some(ours).filter(|_| !self.peer_only), peer].into_iter().flatten().collect()
+        [(!self.peer_only).then_some(ours), peer].into_iter().flatten().collect()
     }
 
     /// Returns the parent of the members' directories.

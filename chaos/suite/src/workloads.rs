@@ -26,7 +26,7 @@ use anyhow::Result;
 use futures::{FutureExt, future::BoxFuture};
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_json::Value;
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use crate::{
     history::{Api, Generation, Workloads, generation},

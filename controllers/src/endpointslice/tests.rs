@@ -2,7 +2,7 @@
 
 use expect_test::{Expect, expect};
 use kontiki_json::{Value, json};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{ENDPOINTS_MAX, EndpointSliceController, plan};
 use crate::{

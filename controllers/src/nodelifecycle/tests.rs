@@ -8,7 +8,7 @@ mod work;
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{TaintEvictionController, conditions, eviction, plan};
 use crate::{

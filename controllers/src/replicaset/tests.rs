@@ -1,7 +1,7 @@
 //! Plans for ReplicaSets.
 
 use expect_test::{Expect, expect};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::*;
 use crate::{

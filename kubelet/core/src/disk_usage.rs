@@ -3,11 +3,12 @@
 use std::{
     collections::HashSet,
     io, ops,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
-use walkdir::WalkDir;
+use walkdir::os::unix::MetadataExt;
+
+use crate::walk;
 
 /// How much of a resource is available.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,7 +62,7 @@ pub async fn measure_directories(directories: Vec<PathBuf>) -> DirectoryUsage {
 
 fn measure_directory(directory: &Path) -> DirectoryUsage {
     let (mut seen, mut blocks, mut inodes) = (HashSet::new(), 0, 0);
-    let entries = WalkDir::new(directory).same_file_system(true).into_iter().take(ENTRIES_MAX);
+    let entries = walk::bounded(directory).same_file_system(true).into_iter().take(ENTRIES_MAX);
     for facts in entries.flatten().filter_map(|entry| entry.metadata().ok()) {
         if facts.nlink() < 2 || facts.is_dir() || seen.insert(facts.ino()) {
             blocks += facts.blocks();

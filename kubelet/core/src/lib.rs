@@ -19,6 +19,7 @@ pub mod resources;
 pub mod spec;
 pub mod state_file;
 pub mod tokens;
+pub mod walk;
 pub mod yaml;
 
 pub use node::{NodeHandle, PodWorkers, StatusTrigger};

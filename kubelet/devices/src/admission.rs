@@ -71,7 +71,7 @@ impl Request<'_> {
         let lock = manager.read(|state| {
             // Skip resources that no device plugin provides.
             let resource = state.resources.get(self.resource)?;
-            Some(resource.lock.clone()).filter(|_| !state.allocations.0.contains_key(&self.key()))
+            (!state.allocations.0.contains_key(&self.key())).then_some(resource.lock.clone())
         });
         let Some(lock) = lock else { return Ok(()) };
         let _guard = lock.lock().await;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use netlink_sys::{Socket, protocols::NETLINK_GENERIC};
+use netlink_sys::Socket;
 
 const NETLINK_HEADER_SIZE: usize = 16;
 const GENERIC_HEADER_SIZE: usize = 4;
@@ -77,7 +77,7 @@ pub(crate) fn dump(command: u8) -> io::Result<Vec<Reply>> {
 }
 
 fn call(command: u8, flags: u16, minor: u32, attributes: &Attributes) -> io::Result<Vec<Reply>> {
-    let mut socket = Socket::new(NETLINK_GENERIC)?;
+    let socket = Socket::new(libc::NETLINK_GENERIC)?;
     socket.bind_auto()?;
     let name = Attributes::default().text(libc::CTRL_ATTR_FAMILY_NAME as u16, "drbd");
     let question = [&[libc::CTRL_CMD_GETFAMILY as u8, 1, 0, 0], &name.0[..]].concat();
@@ -105,13 +105,10 @@ fn exchange(socket: &Socket, family: u16, flags: u16, body: &[u8]) -> io::Result
     let header = [&length.to_ne_bytes()[..], &family.to_ne_bytes(), &all_flags.to_ne_bytes()];
     socket.send(&[&header.concat(), &[0; 8][..], body].concat(), 0)?;
     let mut replies = Vec::new();
+    let mut buffer = vec![0; DATAGRAM_MAX];
     loop {
-        let mut datagram = Vec::with_capacity(DATAGRAM_MAX);
-        match socket.recv(&mut datagram, 0) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            received => received?,
-        };
-        let mut rest = &datagram[..];
+        let received = socket.recv(&mut buffer, 0)?;
+        let mut rest = &buffer[..received];
         while let [a, b, c, d, e, f, ..] = *rest {
             let length = u32::from_ne_bytes([a, b, c, d]) as usize;
             let payload =

@@ -287,6 +287,12 @@ configs:
     }
 
     #[test]
+    fn keys_whose_entries_are_commented_out_are_empty() {
+        assert!(Registries::parse("mirrors:\n  # docker.io:\nconfigs:\n").unwrap().is_empty());
+        Registries::parse("mirrors:\n  a.io:\n    endpoint:\nconfigs:\n  a.io:\n").unwrap();
+    }
+
+    #[test]
     fn invalid_files_are_refused_without_their_passwords() {
         assert!(Registries::parse("# nothing\n").unwrap().is_empty());
         for (text, expected) in [

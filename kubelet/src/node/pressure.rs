@@ -128,7 +128,7 @@ impl Threshold {
         let least = least.trim();
         let least = if let Some(percent) = least.strip_suffix('%') {
             let percent: f64 = percent.parse().map_err(|_| invalid())?;
-            Some(ThresholdValue::Percent(percent)).filter(|_| (0.0..=100.0).contains(&percent))
+            (0.0..=100.0).contains(&percent).then_some(ThresholdValue::Percent(percent))
         } else {
             quantity::value(least)
                 .and_then(|amount| u64::try_from(amount).ok())

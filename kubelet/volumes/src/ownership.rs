@@ -12,10 +12,9 @@ use std::{
 };
 
 use k8s_openapi::api::core::v1::Pod;
-use kontiki_kubelet_core::spec::PodExt;
+use kontiki_kubelet_core::{spec::PodExt, walk};
 use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, OFlags, ResolveFlags};
 use tokio::time::timeout;
-use walkdir::WalkDir;
 
 use crate::VolumeManager;
 
@@ -64,7 +63,7 @@ fn change(root: &Path, group: u32, read_only: bool, only_on_mismatch: bool) -> i
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let directory = rustix::fs::openat(CWD, root, flags, Mode::empty())?;
     // The root comes last: if this is interrupted, `OnRootMismatch` starts over.
-    let entries = WalkDir::new(root).contents_first(true).same_file_system(true);
+    let entries = walk::bounded(root).contents_first(true).same_file_system(true);
     let mut refused: Option<(PathBuf, io::Error)> = None;
     for entry in entries {
         let entry = entry?;

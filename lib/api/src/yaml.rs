@@ -81,7 +81,7 @@ pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, Error> {
             });
         }
     };
-    let units = bytes[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]]));
+    let units = bytes[2..].as_chunks().0.iter().copied().map(unit);
     char::decode_utf16(units).collect::<Result<String, _>>().map(Cow::Owned).map_err(|_| {
         Error::Invalid("the text is not in UTF-16, as its byte order mark says".to_owned())
     })

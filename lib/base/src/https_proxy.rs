@@ -36,7 +36,7 @@ impl Proxies {
     }
 
     fn new(https: &str, no: &str) -> Proxies {
-        Proxies(Matcher::builder().https(https).no(no).build())
+        Proxies(Matcher::builder().https(https).no(no).build_lossy())
     }
 
     /// Connects to the host of an `https` URL.

@@ -11,7 +11,7 @@ pub mod subject;
 use std::{path::Path, sync::Arc};
 
 use rustls::{
-    ClientConfig, RootCertStore, ServerConfig, SupportedCipherSuite,
+    ClientConfig, ConfigBuilder, RootCertStore, ServerConfig, SupportedCipherSuite, WantsVerifier,
     crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
@@ -102,6 +102,23 @@ impl Roots {
     }
 }
 
+/// The cryptography of all configurations.
+pub fn provider() -> Arc<CryptoProvider> {
+    Arc::new(aws_lc_rs::default_provider())
+}
+
+/// Begins a client's configuration with TLS 1.2 and 1.3.
+pub fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    let builder = ClientConfig::builder_with_provider(provider());
+    builder.with_safe_default_protocol_versions().expect("aws-lc supports the default versions")
+}
+
+/// Begins a server's configuration with TLS 1.2 and 1.3.
+pub fn server_builder() -> ConfigBuilder<ServerConfig, WantsVerifier> {
+    let builder = ServerConfig::builder_with_provider(provider());
+    builder.with_safe_default_protocol_versions().expect("aws-lc supports the default versions")
+}
+
 /// Makes aws-lc the process's provider. Harmless when called again.
 pub fn install_provider() {
     let _ = aws_lc_rs::default_provider().install_default();
@@ -162,9 +179,11 @@ fn client_verifier(
     clients: ClientCertificates,
 ) -> Result<Arc<dyn ClientCertVerifier>, Error> {
     let builder = match clients {
-        ClientCertificates::Required => WebPkiClientVerifier::builder(roots),
+        ClientCertificates::Required => {
+            WebPkiClientVerifier::builder_with_provider(roots, provider())
+        }
         ClientCertificates::Optional => {
-            WebPkiClientVerifier::builder(roots).allow_unauthenticated()
+            WebPkiClientVerifier::builder_with_provider(roots, provider()).allow_unauthenticated()
         }
         ClientCertificates::Requested => return Ok(requested::verifier(&roots)),
     };
@@ -181,7 +200,7 @@ pub fn client_config(
         return renewable_client_config(roots, &identity.into(), alpn);
     }
     install_provider();
-    let builder = ClientConfig::builder().with_root_certificates(roots.store()?);
+    let builder = client_builder().with_root_certificates(roots.store()?);
     let mut config = builder.with_no_client_auth();
     config.alpn_protocols = alpn.iter().map(|p| p.to_vec()).collect();
     Ok(config)
@@ -197,7 +216,7 @@ pub fn renewable_client_config(
     install_provider();
     credentials.key()?;
     let verifier = verifier(trust::RotatingServerVerifier::new(credentials.trust(roots)?)?);
-    let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
+    let builder = client_builder().dangerous().with_custom_certificate_verifier(verifier);
     let mut config = builder.with_client_cert_resolver(Arc::new(credentials.clone()));
     config.alpn_protocols = alpn.iter().map(|p| p.to_vec()).collect();
     Ok(config)

@@ -56,7 +56,7 @@ fn utf8(bytes: Vec<u8>) -> Result<String> {
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String> {
     ensure!(bytes.len().is_multiple_of(2), "it is UTF-16 by its mark, and ends within a character");
-    let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+    let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
     String::from_utf16(&units).context("it is UTF-16 by its mark, and holds half a character")
 }
 

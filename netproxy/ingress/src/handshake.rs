@@ -145,7 +145,7 @@ impl Handshakes {
 
         tls::install_provider();
         let resolver = Arc::new(SingleCertAndKey::from(certificate.clone()));
-        let mut config = ServerConfig::builder().with_no_client_auth().with_cert_resolver(resolver);
+        let mut config = tls::server_builder().with_no_client_auth().with_cert_resolver(resolver);
         config.ticketer = aws_lc_rs::Ticketer::new()?;
         let authorities = ExternalAuthorities::default();
         let policy = Arc::new(ClientPolicy { id: 0, config, authorities, is_required: false });

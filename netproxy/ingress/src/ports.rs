@@ -90,7 +90,7 @@ impl Ports {
             Port::Https => https,
             // A shared port may have been configured within the NodePort range, and then takes
             // precedence.
-            Port::Tcp(number) => Some(number).filter(|_| ![http, https].contains(&Some(number))),
+            Port::Tcp(number) => (![http, https].contains(&Some(number))).then_some(number),
             Port::Udp(number) => Some(number),
         }
     }

@@ -3,14 +3,11 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-use netlink_packet_core::Parseable;
+use netlink_packet_core::Emitable;
 pub use netlink_packet_route::address::AddressScope;
 use netlink_packet_route::{
     RouteNetlinkMessage::{DelAddress, GetAddress, NewAddress},
-    address::{
-        AddressAttribute, AddressHeader, AddressHeaderFlags, AddressMessage, AddressMessageBuffer,
-        CacheInfo,
-    },
+    address::{AddressAttribute, AddressHeader, AddressHeaderFlags, AddressMessage, CacheInfo},
 };
 
 use crate::{
@@ -70,9 +67,8 @@ fn message(link: u32, address: IpAddr) -> AddressMessage {
 }
 
 pub(crate) fn decode(payload: &[u8]) -> Option<Address> {
-    let buffer = AddressMessageBuffer::new_checked(payload).ok()?;
-    let header = AddressHeader::parse(&buffer).ok()?;
-    let attributes = Attributes::<4>::new(buffer.payload());
+    let header = AddressHeader::parse(payload).ok()?;
+    let attributes = Attributes::<4>::new(payload.get(header.buffer_len()..)?);
     // If both attributes exist, `IFA_ADDRESS` is the address of the link's peer.
     let local = attributes.address(libc::IFA_LOCAL).or(attributes.address(libc::IFA_ADDRESS))?;
     Some(Address {

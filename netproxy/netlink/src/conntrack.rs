@@ -4,7 +4,6 @@
 use std::net::{IpAddr, SocketAddr};
 
 use netlink_packet_core::{DefaultNla, Emitable, NLA_F_NESTED, NLM_F_DUMP, NetlinkSerializable};
-use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use crate::{
     Error,
@@ -159,7 +158,7 @@ struct Command {
 }
 
 impl Message for Command {
-    const PROTOCOL: isize = NETLINK_NETFILTER;
+    const PROTOCOL: i32 = libc::NETLINK_NETFILTER;
 }
 
 impl NetlinkSerializable for Command {

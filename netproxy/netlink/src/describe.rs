@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use netlink_packet_core::Parseable;
+use netlink_packet_core::{Emitable, NlasIterator, Parseable};
 use netlink_packet_route::{
     route::RouteProtocol,
-    rule::{RuleAction, RuleAttribute, RuleFlags, RuleHeader, RuleMessageBuffer},
+    rule::{RuleAction, RuleAttribute, RuleFlags, RuleHeader},
 };
 
 use crate::{Error, address, link, route, rule};
@@ -53,10 +53,9 @@ pub fn rules() -> Result<String, Error> {
     };
     let lines = rule::dump(|payload| {
         let rule = rule::decode(payload)?;
-        let buffer = RuleMessageBuffer::new(payload);
-        let header = RuleHeader::parse(&buffer).ok()?;
+        let header = RuleHeader::parse(payload).ok()?;
         let mut line = format!("{rule} proto {}", protocol(rule.protocol));
-        for attribute in buffer.attributes().flatten() {
+        for attribute in NlasIterator::new(payload.get(header.buffer_len()..)?).flatten() {
             match RuleAttribute::parse(&attribute) {
                 Ok(Priority(_) | Source(_) | FwMark(_) | FwMask(_) | Table(_) | Protocol(_))
                 | Ok(SuppressPrefixLen(u32::MAX))

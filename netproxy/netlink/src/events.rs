@@ -6,7 +6,7 @@ use std::{
     os::fd::{AsFd, OwnedFd},
 };
 
-use netlink_sys::{Socket, protocols::NETLINK_ROUTE};
+use netlink_sys::Socket;
 
 use crate::{
     address::{self, Address},
@@ -24,10 +24,10 @@ pub enum Deleted {
 
 /// Returns a non-blocking socket that receives the notifications of these groups (`RTNLGRP_*`).
 pub fn subscribe(groups: &[u32]) -> io::Result<OwnedFd> {
-    let mut socket = Socket::new(NETLINK_ROUTE)?;
+    let socket = Socket::new(libc::NETLINK_ROUTE)?;
     socket.bind_auto()?;
     groups.iter().try_for_each(|group| socket.add_membership(*group))?;
-    socket.set_non_blocking(true)?;
+    socket.set_nonblocking(true)?;
     socket.as_fd().try_clone_to_owned()
 }
 

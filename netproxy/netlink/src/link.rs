@@ -2,13 +2,13 @@
 
 use std::{io, net::IpAddr};
 
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, Parseable};
+use netlink_packet_core::{Emitable, NLM_F_CREATE, NLM_F_EXCL};
 pub use netlink_packet_route::link::{LinkFlags, LinkLayerType};
 use netlink_packet_route::{
     RouteNetlinkMessage::{DelLink, GetLink, NewLink, SetLink},
     link::{
         InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkExtentMask, LinkHeader, LinkInfo,
-        LinkMessage, LinkMessageBuffer,
+        LinkMessage,
     },
 };
 
@@ -132,9 +132,8 @@ fn message(attributes: Vec<LinkAttribute>) -> LinkMessage {
 }
 
 fn decode(payload: &[u8]) -> Option<Link> {
-    let buffer = LinkMessageBuffer::new_checked(payload).ok()?;
-    let header = LinkHeader::parse(&buffer).ok()?;
-    let attributes = Attributes::<20>::new(buffer.payload());
+    let header = LinkHeader::parse(payload).ok()?;
+    let attributes = Attributes::<20>::new(payload.get(header.buffer_len()..)?);
     let info = attributes.nested(libc::IFLA_LINKINFO);
     let kind = info.text(libc::IFLA_INFO_KIND);
     let vxlan = || {

@@ -2,13 +2,12 @@
 
 use std::net::IpAddr;
 
-use netlink_packet_core::Parseable;
+use netlink_packet_core::Emitable;
 use netlink_packet_route::{
     AddressFamily,
     RouteNetlinkMessage::{self, DelNeighbour, GetNeighbour, NewNeighbour},
     neighbour::{
-        NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage,
-        NeighbourMessageBuffer, NeighbourState,
+        NeighbourAttribute, NeighbourFlags, NeighbourHeader, NeighbourMessage, NeighbourState,
     },
 };
 
@@ -40,10 +39,9 @@ pub fn list(table: Table, link: &Link) -> Result<Vec<Entry>, Error> {
         request.header.family = AddressFamily::Bridge;
     }
     let listed = socket::dump(&GetNeighbour(request), |payload| {
-        let buffer = NeighbourMessageBuffer::new_checked(payload).ok()?;
-        let header = NeighbourHeader::parse(&buffer).ok()?;
+        let header = NeighbourHeader::parse(payload).ok()?;
         let is_learned = table == Table::Neighbours && header.state != NeighbourState::Permanent;
-        let attributes = Attributes::<3>::new(buffer.payload());
+        let attributes = Attributes::<3>::new(payload.get(header.buffer_len()..)?);
         let address = attributes.address(libc::NDA_DST)?;
         let mac = attributes.array(libc::NDA_LLADDR)?;
         (header.ifindex == link.index && !is_learned).then_some(Entry { address, mac })

@@ -3,13 +3,11 @@
 use std::{fmt, net::IpAddr};
 
 use ipnet::IpNet;
-use netlink_packet_core::Parseable;
+use netlink_packet_core::Emitable;
 pub use netlink_packet_route::route::RouteType;
 use netlink_packet_route::{
     RouteNetlinkMessage::{self, DelRoute, GetRoute, NewRoute},
-    route::{
-        RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteMessageBuffer, RouteScope,
-    },
+    route::{RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteScope},
 };
 
 use crate::{
@@ -109,13 +107,12 @@ fn request(change: Change<Route>) -> Request<RouteNetlinkMessage> {
 }
 
 pub(crate) fn decode(payload: &[u8]) -> Option<Route> {
-    let buffer = RouteMessageBuffer::new_checked(payload).ok()?;
-    let header = RouteHeader::parse(&buffer).ok()?;
+    let header = RouteHeader::parse(payload).ok()?;
     // Cloned routes only cache facts that the kernel has learned about a path, such as its MTU.
     if header.flags.contains(RouteFlags::Cloned) {
         return None;
     }
-    let values = Attributes::<20>::new(buffer.payload());
+    let values = Attributes::<20>::new(payload.get(header.buffer_len()..)?);
     let via = || attributes::address(values.bytes(RTA_VIA).get(2..)?);
     let length = header.destination_prefix_length;
     Some(Route {

@@ -3,10 +3,10 @@
 use std::fmt;
 
 use ipnet::IpNet;
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, Parseable};
+use netlink_packet_core::{Emitable, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::{
     RouteNetlinkMessage::{self, DelRule, GetRule, NewRule},
-    rule::{RuleAction, RuleAttribute, RuleHeader, RuleMessage, RuleMessageBuffer},
+    rule::{RuleAction, RuleAttribute, RuleHeader, RuleMessage},
 };
 
 use crate::{
@@ -87,9 +87,8 @@ fn request(change: Change<Rule>) -> Request<RouteNetlinkMessage> {
 }
 
 pub(crate) fn decode(payload: &[u8]) -> Option<Rule> {
-    let buffer = RuleMessageBuffer::new_checked(payload).ok()?;
-    let header = RuleHeader::parse(&buffer).ok()?;
-    let attributes = Attributes::<22>::new(buffer.payload());
+    let header = RuleHeader::parse(payload).ok()?;
+    let attributes = Attributes::<22>::new(payload.get(header.buffer_len()..)?);
     Some(Rule {
         priority: attributes.u32(FRA_PRIORITY).unwrap_or(0),
         source: attributes.range(FRA_SRC, header.family, header.src_len)?,

@@ -9,7 +9,7 @@ use netlink_packet_core::{
     NetlinkSerializable,
 };
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_sys::{Socket, protocols::NETLINK_ROUTE};
+use netlink_sys::Socket;
 
 use crate::{Error, attributes::Attributes, error::Cause};
 
@@ -29,11 +29,11 @@ pub(crate) const CREATE_OR_REPLACE: u16 = NLM_F_CREATE | NLM_F_REPLACE;
 
 /// A request of one of netlink's protocols.
 pub(crate) trait Message: NetlinkSerializable {
-    const PROTOCOL: isize;
+    const PROTOCOL: i32;
 }
 
 impl Message for RouteNetlinkMessage {
-    const PROTOCOL: isize = NETLINK_ROUTE;
+    const PROTOCOL: i32 = libc::NETLINK_ROUTE;
 }
 
 /// A request that changes something.
@@ -64,7 +64,7 @@ pub(crate) fn execute<M: Message>(
     let Some(first) = requests.peek() else { return Ok(()) };
     let socket = open(M::PROTOCOL).map_err(|error| Error::new(&first.action, error))?;
     let mut outcome = Ok(());
-    let mut datagram = Vec::with_capacity(DATAGRAM_MAX);
+    let mut buffer = vec![0; DATAGRAM_MAX];
     while requests.peek().is_some() {
         let mut bytes = Vec::new();
         let mut sent = Vec::new();
@@ -77,11 +77,11 @@ pub(crate) fn execute<M: Message>(
         // The kernel replies only to failed requests, and all replies have arrived when `send`
         // returns.
         loop {
-            match receive(&socket, &mut datagram, libc::MSG_DONTWAIT) {
+            let datagram = match receive(&socket, &mut buffer, libc::MSG_DONTWAIT) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 received => received.map_err(failed)?,
-            }
-            for reply in messages(&datagram) {
+            };
+            for reply in messages(datagram) {
                 if let Some(cause) = failure(&reply)
                     && let Some((action, ignored)) = sent.get(reply.sequence_number() as usize)
                     && cause.error.raw_os_error() != *ignored
@@ -135,10 +135,10 @@ pub(crate) fn query<M: Message>(
     let socket = open(M::PROTOCOL)?;
     socket.send(&encode(message, flags, 0), 0)?;
     let mut dump = Dump::Consistent;
-    let mut datagram = Vec::with_capacity(DATAGRAM_MAX);
+    let mut buffer = vec![0; DATAGRAM_MAX];
     loop {
-        receive(&socket, &mut datagram, 0)?;
-        for reply in messages(&datagram) {
+        let datagram = receive(&socket, &mut buffer, 0)?;
+        for reply in messages(datagram) {
             if reply.flags() & NLM_F_DUMP_INTR != 0 {
                 dump = Dump::Interrupted;
             }
@@ -153,14 +153,14 @@ pub(crate) fn query<M: Message>(
     }
 }
 
-fn open(protocol: isize) -> io::Result<Socket> {
-    let mut socket = Socket::new(protocol)?;
+fn open(protocol: i32) -> io::Result<Socket> {
+    let socket = Socket::new(protocol)?;
     socket.bind_auto()?;
     socket.set_cap_ack(true)?;
     // These options are not essential. Without them, errors have no explanation and the kernel does
     // not filter dumps.
     let _ = socket.set_ext_ack(true);
-    let _ = socket.set_netlink_get_strict_chk(true);
+    let _ = socket.set_netlink_strict_chk(true);
     Ok(socket)
 }
 
@@ -175,17 +175,10 @@ fn encode(message: impl NetlinkSerializable, flags: u16, sequence: u32) -> Vec<u
     bytes
 }
 
-fn receive(socket: &Socket, datagram: &mut Vec<u8>, flags: i32) -> io::Result<()> {
-    datagram.clear();
-    loop {
-        match socket.recv(datagram, flags | libc::MSG_TRUNC) {
-            Ok(length) if length > datagram.len() => {
-                return Err(io::Error::from_raw_os_error(libc::EMSGSIZE));
-            }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            received => return received.map(drop),
-        }
-    }
+/// Returns the part of `buffer` that the next datagram has filled.
+fn receive<'a>(socket: &Socket, buffer: &'a mut [u8], flags: i32) -> io::Result<&'a [u8]> {
+    let length = socket.recv(buffer, flags | libc::MSG_TRUNC)?;
+    buffer.get(..length).ok_or_else(|| io::Error::from_raw_os_error(libc::EMSGSIZE))
 }
 
 pub(crate) fn messages(mut datagram: &[u8]) -> impl Iterator<Item = NetlinkBuffer<&[u8]>> {

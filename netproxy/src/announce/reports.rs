@@ -232,7 +232,7 @@ mod tests {
             channels: ReportChannels::default(),
             own: Some(Client::in_process(leader)),
             others: watch::channel(Vec::new()).1,
-            tls: rustls::ClientConfig::builder()
+            tls: kontiki_base::tls::client_builder()
                 .with_root_certificates(rustls::RootCertStore::empty())
                 .with_no_client_auth(),
             drain_time: Duration::from_mins(1),

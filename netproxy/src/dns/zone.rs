@@ -142,7 +142,9 @@ impl Zone {
                 Some(vec![self.start_of_authority().data, server])
             }
             ["svc" | "pod" | "dns"] | [_, "pod"] => exists(true),
-            ["dns-version"] => Some(vec![RData::TXT(TXT::new(vec![SPECIFICATION.to_owned()]))]),
+            ["dns-version"] => {
+                Some(vec![RData::TXT(TXT::try_from(SPECIFICATION.to_owned()).ok()?)])
+            }
             ["ns", "dns"] => own_data(),
             // Helm charts configure this name as the resolver of their nginx.
             ["kube-dns", "kube-system", "svc"] => {

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use jiff::Timestamp;
 use kontiki_api::k8s_openapi::{ByteString, api::core::v1::Secret};
-use rand::Rng;
+use rand::RngExt;
 
 /// Version of the format.
 const PREFIX: &str = "K10";

@@ -3,16 +3,25 @@
 //! The state machine waits for this before it applies an entry: its files may be flushed at any
 //! time, and must never contain the effect of an entry that the local log could still lose.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 /// The durable index, shared. A truncation invalidates appends that were queued before it.
 #[derive(Clone)]
 pub(crate) struct Durable {
     mark: Arc<watch::Sender<u64>>,
     generation: Arc<Mutex<u64>>,
+    backlog: Arc<Mutex<Backlog>>,
+}
+
+/// The appends that wait for the disk.
+#[derive(Default)]
+struct Backlog {
+    count: usize,
+    /// When the first of them was queued or, if that is later, the last one before them completed.
+    since: Option<Instant>,
 }
 
 /// What a queued append will make durable.
@@ -23,7 +32,11 @@ pub(super) struct Ticket {
 
 impl Default for Durable {
     fn default() -> Durable {
-        Durable { mark: Arc::new(watch::Sender::new(0)), generation: Arc::default() }
+        Durable {
+            mark: Arc::new(watch::Sender::new(0)),
+            generation: Arc::default(),
+            backlog: Arc::default(),
+        }
     }
 }
 
@@ -51,11 +64,19 @@ impl Durable {
 
     /// For an append whose last entry is `last`.
     pub(super) fn ticket(&self, last: Option<u64>) -> Ticket {
+        let mut backlog = self.backlog.lock();
+        backlog.count += 1;
+        backlog.since.get_or_insert_with(Instant::now);
+        drop(backlog);
         Ticket { generation: *self.generation.lock(), next: last.map(|index| index + 1) }
     }
 
     /// The append has been flushed.
     pub(super) fn completed(&self, ticket: &Ticket) {
+        let mut backlog = self.backlog.lock();
+        backlog.count -= 1;
+        backlog.since = (backlog.count > 0).then(Instant::now);
+        drop(backlog);
         let generation = self.generation.lock();
         if *generation == ticket.generation
             && let Some(next) = ticket.next
@@ -73,6 +94,11 @@ impl Durable {
             let lowered = (*next).min(kept);
             std::mem::replace(next, lowered) != lowered
         });
+    }
+
+    /// For how long appends have waited while none was completed.
+    pub(crate) fn silence(&self) -> Duration {
+        self.backlog.lock().since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// The index of the last durable entry.

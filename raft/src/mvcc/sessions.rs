@@ -192,12 +192,11 @@ impl Sessions {
 
 impl Session {
     fn add(&mut self, sequence: u64, index: u64, reply: &Reply) {
-        let reply = postcard::to_stdvec(reply).expect("encoding into memory cannot fail");
+        let reply = postcard::to_vec(reply).expect("encoding into memory cannot fail");
         let stored = StoredReply { sequence, oldest_pending: self.oldest_pending, reply: &reply };
         let open = self.open.take().unwrap_or(OpenRecord { record: index, bytes: Vec::new() });
         let record = open.record;
-        let bytes = postcard::to_extend(&stored, open.bytes);
-        let bytes = bytes.expect("encoding into memory cannot fail");
+        let bytes = codec::append(&stored, open.bytes);
         self.open = Some(OpenRecord { record, bytes });
         self.insert(sequence, RememberedReply { record, reply: reply.into() });
     }

@@ -15,9 +15,9 @@ use openraft::{
     OptionalSend, RaftNetworkFactory,
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::{RPCOption, v2::RaftNetworkV2},
+    network::{RPCOption, stream_append_sequential, v2::RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult,
         TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -41,7 +41,6 @@ use crate::{
     failpoints::{Step, pass_between},
     metrics,
     raft_types::{MemberNode, TypeConfig, Vote},
-    runtime::CALL_GRACE,
     state::snapshot::{Snapshot, SnapshotFiles},
     types::MemberId,
 };
@@ -50,6 +49,9 @@ type C = TypeConfig;
 
 /// How long opening a stream may take, including a new connection.
 const STREAM_SETUP_MAX: Duration = Duration::from_secs(2);
+/// How much longer than the election timeout a request for a vote may take. A voter answers only
+/// after a sync, and openraft still counts a late answer.
+const VOTE_GRACE: Duration = Duration::from_secs(3);
 /// The pause between two snapshots for a member that answers no heartbeat in time. It doubles,
 /// because such a member may only be slow.
 const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -180,7 +182,7 @@ impl Connection {
         &self,
         request: &AppendEntriesRequest<C>,
         option: &RPCOption,
-    ) -> Result<StreamAppendResult<C>, RPCError<C>> {
+    ) -> Result<AppendResult<C>, RPCError<C>> {
         if self.peers.stall_detector().withholds_heartbeats() {
             return Err(rpc_error(&Status::unavailable("the leader has lost its quorum")));
         }
@@ -232,7 +234,7 @@ impl Connection {
     async fn open_append_stream<S>(
         &self,
         mut input: S,
-    ) -> Result<BoxStream<'static, Result<StreamAppendResult<C>, RPCError<C>>>, Status>
+    ) -> Result<BoxStream<'static, Result<AppendResult<C>, RPCError<C>>>, Status>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
     {
@@ -284,26 +286,21 @@ impl RaftNetworkV2<C> for Connection {
         &mut self,
         request: AppendEntriesRequest<C>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
-        self.call(Method::Append, &request, &option).await
+    ) -> Result<AppendResult<C>, RPCError<C>> {
+        self.send_heartbeat(&request, &option).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>, RPCError<C>>>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
             if self.class == ConnectionClass::Heartbeat {
-                let mut input = input;
-                let Some(request) = input.next().await else {
-                    return Ok(futures::stream::empty().boxed());
-                };
-                let answer = self.send_heartbeat(&request, &option).await;
-                return Ok(futures::stream::once(std::future::ready(answer)).boxed());
+                return stream_append_sequential(self, input, option).await;
             }
             let answers =
                 self.open_append_stream(input).await.map_err(|status| rpc_error(&status))?;
@@ -317,7 +314,7 @@ impl RaftNetworkV2<C> for Connection {
         request: VoteRequest<C>,
         option: RPCOption,
     ) -> Result<VoteResponse<C>, RPCError<C>> {
-        let option = RPCOption::new(option.hard_ttl() + CALL_GRACE);
+        let option = RPCOption::new(option.hard_ttl() + VOTE_GRACE);
         self.call(Method::Vote, &request, &option).await
     }
 

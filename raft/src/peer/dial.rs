@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use kontiki_base::tasks::{TaskKind, Tasks};
-use openraft::raft::StreamAppendResult;
+use openraft::raft::{AppendResult, StreamAppendResult};
 use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
@@ -186,7 +186,7 @@ impl Peers {
         &self,
         before: Acknowledged,
         answer: StreamAppendResult<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, Status> {
+    ) -> Result<AppendResult<TypeConfig>, Status> {
         let member = before.member;
         self.refuse_excluded(member)?;
         if let Some(index) = self.0.acknowledgements.record(before, &answer) {
@@ -200,7 +200,7 @@ impl Peers {
                 shutdown.run_until_cancelled(telling).await;
             });
         }
-        Ok(answer)
+        Ok(answer.map_err(Into::into))
     }
 
     /// Repeats the finding until the member is removed, because it may be set back once more.

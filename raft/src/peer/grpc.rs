@@ -134,7 +134,6 @@ impl Transport for Grpc {
             let request = request(&call, message);
             let response = match method {
                 Method::Hello => client.hello(request).await,
-                Method::Append => client.append(request).await,
                 Method::Vote => client.vote(request).await,
                 Method::PreVote => client.pre_vote(request).await,
                 Method::TransferLeader => client.transfer_leader(request).await,

@@ -26,9 +26,7 @@ impl Relay {
     /// Relays a unary call.
     pub(super) async fn unary(self, method: Method, request: Frame) -> Result<Frame, Status> {
         let class = match method {
-            Method::Append | Method::Vote | Method::PreVote | Method::TransferLeader => {
-                ConnectionClass::Append
-            }
+            Method::Vote | Method::PreVote | Method::TransferLeader => ConnectionClass::Append,
             Method::HeldFiles => ConnectionClass::Snapshot,
             Method::Hello | Method::Administer | Method::Lease | Method::Examine | Method::Ask => {
                 ConnectionClass::Forward

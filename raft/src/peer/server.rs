@@ -247,10 +247,6 @@ impl Peer for Service {
         self.handle_stream(StreamMethod::Append, request)
     }
 
-    async fn append(&self, request: Request<Frame>) -> UnaryResponse {
-        self.handle_unary(Method::Append, request).await
-    }
-
     async fn vote(&self, request: Request<Frame>) -> UnaryResponse {
         self.handle_unary(Method::Vote, request).await
     }

@@ -13,6 +13,7 @@ use kontiki_base::{
     tasks::{TaskKind, Tasks},
     throttle::Throttle,
 };
+use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 use tonic::Status;
@@ -28,6 +29,7 @@ use super::{
     relay::Relay,
     snapshot,
     transport::{Frames, Method, StreamMethod, UploadMethod},
+    vote_request,
 };
 use crate::{
     command::{Proposal, Reply},
@@ -164,7 +166,7 @@ impl Service {
             campaign::run(member.clone(), campaigns, tasks.shutdown()),
         );
         Service {
-            appends: Appends::new(member.raft.clone()),
+            appends: Appends::new(member.raft.clone(), member.log.durable()),
             tasks: tasks.clone(),
             shutdown: tasks.shutdown(),
             lost,
@@ -252,10 +254,7 @@ impl Service {
         if matches!(method, Method::Administer | Method::Lease | Method::Ask) {
             self.check_member(caller.header.from)?;
         }
-        if matches!(
-            method,
-            Method::Append | Method::Vote | Method::PreVote | Method::TransferLeader
-        ) {
+        if matches!(method, Method::Vote | Method::PreVote | Method::TransferLeader) {
             self.member.peers.refuse_excluded(caller.header.from)?;
         }
         match method {
@@ -269,13 +268,10 @@ impl Service {
                 Ok(encode(&self.handler.hello()))
             }
             Method::HeldFiles => Ok(encode(&self.snapshots.held(caller.header.from))),
-            Method::Append => {
-                self.member.stall_detector.heard_leader();
-                let answer = raft.append_entries(decode(&request)?).await.map_err(stopped)?;
-                Ok(encode(&answer))
-            }
             Method::Vote => {
-                let answer = raft.vote(decode(&request)?).await.map_err(stopped)?;
+                let followed = || raft.metrics().borrow_watched().vote;
+                let request = vote_request::read(&request, followed)?;
+                let answer = raft.vote(request).await.map_err(stopped)?;
                 Ok(encode(&answer))
             }
             Method::PreVote => {

@@ -26,7 +26,6 @@ pub(crate) enum ConnectionClass {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Method {
     Hello,
-    Append,
     Vote,
     PreVote,
     TransferLeader,

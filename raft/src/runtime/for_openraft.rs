@@ -1,14 +1,8 @@
-//! openraft's runtime: tokio's, with more time for calls, and with the processes of simulations.
+//! openraft's runtime: tokio's, with the processes of simulations.
 
 use std::{future::Future, io, time::Duration};
 
 use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime};
-
-/// How much longer than openraft allows a call to a member may take. openraft waits for a vote for
-/// one election timeout, and has no setting for that, but a voter answers only after a sync. Our
-/// network puts its own limit on each call, so heartbeats still end in time. The only other
-/// timeout of openraft delays the error of a request whose answer was dropped.
-pub(crate) const CALL_GRACE: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(crate) struct RaftRuntime(TokioRuntime);
@@ -51,7 +45,7 @@ impl AsyncRuntime for RaftRuntime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration + CALL_GRACE, future)
+        TokioRuntime::timeout(duration, future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(

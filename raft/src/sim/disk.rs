@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 
 use super::{Mutation, dice::Dice, is_mutated};
 use crate::{
@@ -121,7 +121,7 @@ impl SharedDisk {
         let mut disk = self.0.lock();
         disk.states += 1;
         let (number, life) = (disk.states, disk.life);
-        SimState { disk: self.clone(), life, number, memory: RwLock::new(memory) }
+        SimState { disk: self.clone(), life, number, memory: RecursiveRwLock::new(memory) }
     }
 }
 
@@ -190,7 +190,7 @@ pub(super) struct SimState {
     disk: SharedDisk,
     life: u64,
     number: u64,
-    memory: RwLock<Arc<Memory>>,
+    memory: RecursiveRwLock<Arc<Memory>>,
 }
 
 impl SimState {
@@ -221,11 +221,11 @@ impl View for Frozen {
 }
 
 /// The latest state, for its only writer.
-struct Live<'a>(&'a RwLock<Arc<Memory>>);
+struct Live<'a>(&'a RecursiveRwLock<Arc<Memory>>);
 
 impl View for Live<'_> {
     fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Bytes>> {
-        self.0.read_recursive().get(space, key)
+        self.0.read().get(space, key)
     }
 
     fn walk(
@@ -235,7 +235,7 @@ impl View for Live<'_> {
         end: Option<&[u8]>,
         visit: &mut Visit<'_>,
     ) -> io::Result<()> {
-        self.0.read_recursive().walk(space, start, end, visit)
+        self.0.read().walk(space, start, end, visit)
     }
 }
 

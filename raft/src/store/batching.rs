@@ -92,7 +92,11 @@ pub(super) async fn run(
     let write = |proposals: Vec<Proposal>| {
         let inner = inner.clone();
         async move {
-            let written = inner.raft.client_write_many(proposals).await.ok()?;
+            let written = inner
+                .raft
+                .client_write_many(proposals, openraft::raft::WriteOption::default())
+                .await
+                .ok()?;
             let answers = written.map(|written| match written {
                 Ok(Ok(written)) => Attempt::Done(written.response),
                 Ok(Err(error)) => not_written(&error),

@@ -48,7 +48,11 @@ pub(super) async fn run(inner: Arc<Inner>, timing: Timing, shutdown: Cancellatio
         let stalled = hold.tick(lag, now) && follows;
         stalls.set_stalled(stalled);
         let waits = factor > 1 && follows && stalls.leader_silence() < lease * factor;
+        // openraft would campaign again after one election timeout, and so defeat a successor whose
+        // disk is slow.
+        let hands_over = !follows && inner.handover_until.lock().is_some_and(|until| now < until);
         let may_elect = !stalled
+            && !hands_over
             && !waits
             && !inner.log.is_election_under_way()
             && inner.corruption.reason().is_none()

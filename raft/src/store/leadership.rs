@@ -6,7 +6,7 @@ use futures::future::join_all;
 use kontiki_base::{CancellationToken, Fence, tasks::TaskKind};
 use openraft::{ServerState, async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};
 
-use super::Inner;
+use super::{Inner, server_changes::ServerChanges};
 use crate::{
     metrics,
     mutations::Mutation,
@@ -21,13 +21,13 @@ pub(super) struct Stopped(String);
 
 /// Publishes the leadership until shutdown; fails when Raft stops.
 ///
-/// Openraft's data metrics change with every heartbeat, its server metrics rarely: the former are
-/// only watched by a leader that waits for its first entry to be applied.
+/// Openraft's data metrics change with every heartbeat, so they are only watched by a leader that
+/// waits for its first entry to be applied.
 pub(super) async fn follow(inner: Arc<Inner>, shutdown: CancellationToken) -> Result<(), Stopped> {
-    let (mut server, mut data) = (inner.raft.server_metrics(), inner.raft.data_metrics());
+    let (mut server, mut data) = (ServerChanges::new(&inner.raft), inner.raft.data_metrics());
     loop {
         let (leads, leadership, others) = {
-            let server = server.borrow_and_update();
+            let server = server.current();
             let mut others = Vec::new();
             for (id, node) in server.membership_config.nodes() {
                 inner.peers.set_configured_address(MemberId(*id), &node.peer_address);
@@ -37,7 +37,7 @@ pub(super) async fn follow(inner: Arc<Inner>, shutdown: CancellationToken) -> Re
             let voters = server.membership_config.membership().get_joint_config();
             inner.peers.acknowledgements().set_voters(voters);
             let leads = server.state == ServerState::Leader;
-            let leadership = observe(&server, data.borrow_and_update().last_applied.as_ref());
+            let leadership = observe(server, data.borrow_and_update().last_applied.as_ref());
             (leads, leadership, others)
         };
         if inner.publish_leadership(leadership) {

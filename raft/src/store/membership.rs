@@ -21,6 +21,7 @@ use kontiki_base::{
 use openraft::{ChangeMembers, RaftMetrics, ServerState, async_runtime::watch::WatchReceiver};
 use tokio::time::{Instant, sleep_until};
 
+use super::server_changes::ServerChanges;
 use super::{Inner, discovery, versions};
 use crate::{
     metrics,
@@ -109,7 +110,7 @@ fn observe(raft: &RaftMetrics<TypeConfig>) -> Observed {
         leads: raft.state == ServerState::Leader,
         changing: raft.membership_config.log_id() != raft.committed_membership_config.log_id(),
         joint: membership.get_joint_config().len() > 1,
-        learners: membership.learner_ids().map(|id| (id, matched(id))).collect(),
+        learners: membership.non_write_voter_ids().map(|id| (id, matched(id))).collect(),
         voters,
         last_index: raft.last_log_index.unwrap_or(0),
     }
@@ -159,10 +160,10 @@ fn promoted(change: &Change) -> String {
 async fn supervise(inner: Arc<Inner>, shutdown: CancellationToken) {
     let raft = inner.raft.metrics();
     let mut voters = 0;
-    let (mut server, mut data) = (inner.raft.server_metrics(), inner.raft.data_metrics());
+    let (mut server, mut data) = (ServerChanges::new(&inner.raft), inner.raft.data_metrics());
     let mut not_before = Instant::now();
     loop {
-        server.borrow_and_update();
+        server.current();
         data.borrow_and_update();
         let observed = observe(&raft.borrow_watched());
         if !observed.changing && !observed.joint {

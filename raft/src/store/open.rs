@@ -255,6 +255,7 @@ async fn start(
         fence: watch::Sender::new(None),
         isolated: watch::Sender::default(),
         stall_detector,
+        handover_until: Mutex::default(),
         membership: tokio::sync::Mutex::default(),
         read_indexes,
         batching,

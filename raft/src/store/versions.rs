@@ -7,9 +7,10 @@
 use std::sync::Arc;
 
 use kontiki_base::CancellationToken;
-use openraft::{ServerState, async_runtime::watch::WatchReceiver};
+use openraft::ServerState;
 use tokio::sync::watch;
 
+use super::server_changes::ServerChanges;
 use super::{Inner, Store};
 use crate::{command::Command, raft_types::MemberNode};
 
@@ -57,11 +58,11 @@ fn version_to_set<'a>(
 /// Raises the cluster's version while this member leads.
 pub(super) async fn run(inner: Arc<Inner>, shutdown: CancellationToken) {
     let mut limit = inner.version_limit.subscribe();
-    let mut server = inner.raft.server_metrics();
+    let mut server = ServerChanges::new(&inner.raft);
     loop {
         let wanted = {
             let max = *limit.borrow_and_update();
-            let server = server.borrow_and_update();
+            let server = server.current();
             let present = inner.state.applied().cluster_version;
             let nodes = server.membership_config.nodes().map(|(_, node)| node);
             let leads = server.state == ServerState::Leader;

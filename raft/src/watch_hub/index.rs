@@ -233,7 +233,7 @@ fn stab<T>(link: &Link<T>, key: &[u8], visit: &mut impl FnMut(u64, &T)) {
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     use super::*;
 

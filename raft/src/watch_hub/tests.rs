@@ -7,7 +7,7 @@ use std::{
     task::{Context, Wake},
 };
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
 use crate::types::{KeyValue, LeaseId, WatchEvent};

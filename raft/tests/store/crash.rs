@@ -28,7 +28,7 @@ async fn victim() {
 async fn write(store: Store, writer: usize) {
     let key = format!("w{writer}");
     let padding = "x".repeat(1_000);
-    for number in 1u64.. {
+    for number in 1u64..=u64::MAX {
         let reply = store.txn(put(&key, &format!("{number} {padding}"))).await.unwrap();
         if number.is_multiple_of(40) {
             let _ = store.compact(Revision(reply.revision.0 - 20)).await;

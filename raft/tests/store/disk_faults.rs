@@ -88,6 +88,22 @@ async fn a_leader_is_elected_although_a_sync_takes_longer_than_the_election_time
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_hands_over_does_not_campaign_against_a_slow_successor() {
+    let lab = Lab::new();
+    let mut members = three(&lab).await;
+    leader_first(&mut members).await;
+    members[0].must("put key before").await;
+    converge(&members).await;
+    for follower in &members[1..] {
+        follower.must("trap log.flush=sleep:400").await;
+    }
+    let term = members[0].number("term").await;
+    members[0].must("transfer").await;
+    assert_eq!(members[0].must("leads").await, "false");
+    assert_eq!(members[0].number("term").await, term + 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn heartbeats_do_not_wait_for_a_slow_disk_but_for_one_that_hangs() {
     let lab = Lab::new();
     let mut members = three(&lab).await;

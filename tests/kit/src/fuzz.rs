@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 /// The time limit for one input on a busy machine. An input that takes longer counts as a hang.
 const CASE_MAX: Duration = Duration::from_secs(10);

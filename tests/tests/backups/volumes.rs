@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use kontiki_json::json;
 use kontiki_tests::{command::run_kontiki, eventually};
-use rand::{RngCore, SeedableRng, rngs::StdRng};
+use rand::{Rng, SeedableRng, rngs::StdRng};
 
 use super::{
     create, doctor, metric,

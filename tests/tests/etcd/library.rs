@@ -48,7 +48,7 @@ async fn client_library_works_and_data_survives_a_restart() -> Result<()> {
     assert_eq!(done.op_responses().len(), 3);
     client.lease_revoke(77).await?;
     locks(&client).await?;
-    elections(&client).await?;
+    Box::pin(elections(&client)).await?;
 
     server.signal("TERM")?;
     assert!(server.ended().await?.success(), "{}", server.log());

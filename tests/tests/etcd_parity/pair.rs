@@ -96,7 +96,6 @@ fn short(text: &str) -> String {
 }
 
 impl Drop for Pair {
-    #[expect(clippy::print_stderr, reason = "what led to a failure")]
     fn drop(&mut self) {
         if std::thread::panicking() {
             let from = self.log.len().saturating_sub(12);

@@ -76,7 +76,7 @@ pub(super) fn compile(
         command.env("CXXFLAGS", "-march=armv8-a+crc+crypto");
     }
     if arch.is_foreign() {
-        cross::configure(environment, &mut command)?;
+        cross::configure(&mut command)?;
     }
     let text = describe(&command);
     let mut child = command.spawn().with_context(|| format!("cannot start `{text}`"))?;

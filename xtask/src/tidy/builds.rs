@@ -5,10 +5,7 @@ use std::collections::BTreeSet;
 
 use super::SourceFile;
 
-const HACK: &str = "xtask/workspace-hack/Cargo.toml";
-/// The one crate that need not depend on the workspace hack, because the hack depends on it through
-/// openraft.
-const BELOW_HACK: &str = "raft/histogram/Cargo.toml";
+pub(super) const HACK: &str = "xtask/workspace-hack/Cargo.toml";
 
 /// Returns the dependencies and features that the workspace hack lacks, and crates that do not
 /// depend on it.
@@ -22,7 +19,7 @@ pub(super) fn not_unified(tree: &[SourceFile]) -> Vec<String> {
         }
         let for_tests = file.text.split("\n[").find(|table| table.starts_with("dev-dependencies]"));
         let has_hack = for_tests.is_some_and(|table| table.contains("\nkontiki-workspace-hack"));
-        if !has_hack && file.path != BELOW_HACK {
+        if !has_hack {
             violations
                 .push(format!("{} lacks the dev-dependency kontiki-workspace-hack", file.path));
         }

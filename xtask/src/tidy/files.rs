@@ -14,10 +14,10 @@ fn sources(tree: &[SourceFile]) -> impl Iterator<Item = &SourceFile> {
     tree.iter().filter(|file| file.path.ends_with(".rs"))
 }
 
-/// Crates that would escape the workspace's lints.
+/// Crates that would escape the workspace's lints. The workspace hack has no code to lint.
 pub(super) fn lints_not_inherited(tree: &[SourceFile]) -> Vec<String> {
     tree.iter()
-        .filter(|file| file.path.ends_with("/Cargo.toml"))
+        .filter(|file| file.path.ends_with("/Cargo.toml") && file.path != super::builds::HACK)
         .filter(|file| !file.text.contains("[lints]\nworkspace = true"))
         .map(|file| format!("{} does not inherit the workspace's lints", file.path))
         .collect()

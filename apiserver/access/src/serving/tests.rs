@@ -62,7 +62,9 @@ impl World {
         name: &'static str,
         version: &'static SupportedProtocolVersion,
     ) -> Option<(String, &'static str)> {
-        let client = ClientConfig::builder_with_protocol_versions(&[version])
+        let client = ClientConfig::builder_with_provider(tls::provider())
+            .with_protocol_versions(&[version])
+            .unwrap()
             .with_root_certificates(self.roots().store().unwrap())
             .with_no_client_auth();
         let (near, far) = tokio::io::duplex(1 << 16);

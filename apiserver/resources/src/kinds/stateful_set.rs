@@ -156,7 +156,7 @@ fn validate(errors: &mut Errors, set: &Field<'_>, is_new: bool) {
     errors.validate_nonnegative_fields(&spec, &["replicas", "minReadySeconds"]);
     errors.validate_nonnegative_fields(&spec.child("ordinals"), &["start"]);
     let service = spec.child("serviceName");
-    let name = Some(service.text()).filter(|_| is_new);
+    let name = is_new.then_some(service.text());
     errors.validate_optional_text(&service.path, name, names::dns1123_label);
     pod_template_spec::validate_selector(errors, &spec, "statefulset");
     let selector = spec.child("selector");

@@ -14,7 +14,7 @@ use kontiki_api::duration;
 use kontiki_base::{errors::error_chain, https_proxy::Proxies, tls};
 use kontiki_client::Proxy;
 use kontiki_kubeconfig::{Access, public_roots};
-use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
+use rustls::{RootCertStore, pki_types::ServerName};
 use tokio_rustls::TlsConnector;
 use tower::BoxError;
 
@@ -101,7 +101,7 @@ fn secure(url: &Uri, access: &Access) -> anyhow::Result<(TlsConnector, ServerNam
     let Access { roots, identity, route, .. } = access;
     let mut config = if route.unverified {
         tls::install_provider();
-        ClientConfig::builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
+        tls::client_builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
     } else {
         let roots = roots.clone().map_or_else(public_roots, Ok)?;
         tls::external::client_config(tls::certificates(&roots.pem)?)?

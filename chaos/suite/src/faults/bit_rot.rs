@@ -6,7 +6,7 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use kontiki_lab::Signal;
-use rand::{Rng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use walkdir::WalkDir;
 
 use super::{Fault, Injection, ONE_SERVER, Scope, replace_member};

@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Fault, Injection, ONE_SERVER, Scope};
 use crate::history::Effect;

@@ -4,7 +4,7 @@
 
 use anyhow::{Context, Result};
 use kontiki_lab::Signal;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Fault, Injection, ONE_SERVER, Scope};
 use crate::history::Effect;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{ANY_HOSTS, Fault, Injection, Scope};
 use crate::history::Effect;

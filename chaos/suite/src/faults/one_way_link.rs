@@ -1,7 +1,7 @@
 //! Breaks one direction of a host's link, for all packets.
 
 use anyhow::Result;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Fault, Injection, ONE_HOST, Scope};
 use crate::history::Effect;

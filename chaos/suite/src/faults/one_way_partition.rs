@@ -3,7 +3,7 @@
 //! Connections that the server accepts work, those that it opens do not, or the reverse.
 
 use anyhow::Result;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Fault, Injection, ONE_SERVER, Scope};
 use crate::history::Effect;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use kontiki_lab::Signal;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{ANY_HOSTS, Fault, Injection, Scope};
 use crate::{history::Effect, testbed::Testbed};

@@ -10,6 +10,7 @@ use kontiki_lab::{
     prober::{Options, Prober},
     view::is_rolled_out,
 };
+use rand::{SeedableRng, rngs::StdRng};
 
 use super::{Fault, Injection, Scope, WORKERS, disk_frozen, pause, peer_port_cut};
 use crate::{
@@ -69,10 +70,11 @@ fn inject(fault: &mut Injection<'_>) -> Result<()> {
 
 /// Nodes choose their servers at random, so each server fails in each way.
 fn inject_with_failing_servers(fault: &mut Injection<'_>) -> Result<()> {
+    let mut seeds = fault.random.fork();
     with_requests(fault, |fault| {
         for failure in [peer_port_cut::FAULT, disk_frozen::FAULT, pause::FAULT] {
             for server in fault.testbed.servers.chunks(1) {
-                end_pods_during(&failure, server, fault)?;
+                end_pods_during(&failure, server, fault, seeds.fork())?;
             }
         }
         Ok(())
@@ -80,12 +82,16 @@ fn inject_with_failing_servers(fault: &mut Injection<'_>) -> Result<()> {
 }
 
 /// Ends a pod on each node, and starts none: a node of the failing server would start it too late.
-fn end_pods_during(failure: &Fault, server: &[String], outer: &Injection<'_>) -> Result<()> {
+fn end_pods_during(
+    failure: &Fault,
+    server: &[String],
+    outer: &Injection<'_>,
+    random: StdRng,
+) -> Result<()> {
     let testbed = outer.testbed;
     let version = testbed.now().to_string();
     let nodes = testbed.nodes.len();
     roll_out(testbed, &server[0], &version, 2 * nodes)?;
-    let random = outer.random.clone();
     let mut inner = Injection { hosts: server, random, details: Vec::new(), ..*outer };
     let other = inner.other_server()?;
     thread::scope(|scope| {

@@ -3,7 +3,7 @@
 //! This simulates a disk that reported a sync and lost the data. The server joins again by itself.
 
 use anyhow::Result;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Fault, Injection, ONE_SERVER, Scope};
 use crate::history::Effect;

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use http::Method;
 use kontiki_json::{Value, json};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{NAMESPACE, Workload, observers::is_ready};
 use crate::testbed::Testbed;

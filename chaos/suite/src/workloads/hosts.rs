@@ -1,9 +1,9 @@
 //! Samples what the APIs do not show: the processes of workers and the disks of servers.
 
-use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path};
+use std::{collections::BTreeMap, fs, path::Path};
 
 use tokio::task::spawn_blocking;
-use walkdir::WalkDir;
+use walkdir::{WalkDir, os::unix::MetadataExt};
 
 use super::Workload;
 use crate::{

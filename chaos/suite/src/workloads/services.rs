@@ -4,7 +4,7 @@
 
 use http::Method;
 use kontiki_json::{Value, json};
-use rand::Rng;
+use rand::RngExt;
 
 use super::{NAMESPACE, Workload};
 

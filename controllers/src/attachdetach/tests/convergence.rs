@@ -5,7 +5,7 @@
 //! - It is attached wherever it is mounted.
 
 use kontiki_json::{Value, json};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{VOLUME, plan};
 use crate::{

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use kontiki_json::{Value, json};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use crate::{
     action::Plan,

@@ -2,7 +2,7 @@
 //! `maxUnavailable`.
 
 use kontiki_json::{Value, json};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     cluster_cache::{Key, Kind},

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kontiki_json::{Value, json};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::text;
 use crate::{

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use kontiki_json::{Value, json};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{
     cluster_cache::{Key, Kind},

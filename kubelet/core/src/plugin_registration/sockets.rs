@@ -2,12 +2,14 @@
 
 use std::{
     collections::BTreeMap,
-    os::unix::fs::{FileTypeExt, MetadataExt},
     path::{Path, PathBuf},
 };
 
 use futures::future::select_all;
-use walkdir::{DirEntry, WalkDir};
+use walkdir::{
+    DirEntry,
+    os::unix::{FileTypeExt, MetadataExt},
+};
 
 use crate::directory_watch::DirectoryWatch;
 
@@ -65,8 +67,10 @@ impl Sockets {
             let visible = |entry: &DirEntry| {
                 entry.depth() == 0 || !entry.file_name().as_encoded_bytes().starts_with(b".")
             };
-            let walk =
-                WalkDir::new(directory).sort_by_file_name().into_iter().filter_entry(visible);
+            let walk = crate::walk::bounded(&directory)
+                .sort_by_file_name()
+                .into_iter()
+                .filter_entry(visible);
             walk.filter_map(Result::ok).take(ENTRIES_MAX).collect()
         };
         tokio::task::spawn_blocking(read).await.unwrap_or_default()

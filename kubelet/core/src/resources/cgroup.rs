@@ -79,7 +79,7 @@ fn resources_for(
     // might not work.
     let together = ("memory.oom.group".to_owned(), "1".to_owned());
     LinuxContainerResources {
-        unified: Some(together).filter(|_| version == Version::V2).into_iter().collect(),
+        unified: (version == Version::V2).then_some(together).into_iter().collect(),
         cpu_shares: cpu_shares(millicpu(&requests).unwrap_or(0)),
         cpu_period: if quota.is_some() { PERIOD_MICROSECONDS } else { 0 },
         cpu_quota: quota.unwrap_or(0),

@@ -219,7 +219,7 @@ impl Drivers {
     pub(super) fn unusable_since(&self, name: &str) -> Option<Instant> {
         let is_known = self.registered.contains_key(name);
         let since = self.unusable_since.get(name).copied();
-        since.or(Some(self.started_at).filter(|_| !is_known))
+        since.or((!is_known).then_some(self.started_at))
     }
 }
 

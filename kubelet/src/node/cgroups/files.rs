@@ -7,7 +7,6 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process};
-use walkdir::WalkDir;
 
 use crate::{node::cgroup_settings, resources::cgroup::Version};
 
@@ -165,8 +164,8 @@ pub fn kill_processes(cgroup: &str) -> bool {
     true
 }
 
-fn processes(directory: &PathBuf) -> Vec<i32> {
-    let files = WalkDir::new(directory).into_iter().flatten();
+fn processes(directory: &Path) -> Vec<i32> {
+    let files = kontiki_kubelet_core::walk::bounded(directory).into_iter().flatten();
     let lists = files.filter(|file| file.file_name() == "cgroup.procs");
     let texts = lists.filter_map(|list| std::fs::read_to_string(list.path()).ok());
     texts

@@ -120,7 +120,7 @@ fn below_minimum(observed: Availability, least: u64) -> Met {
 /// the preferred size is 1.5 times the store's reserve.
 fn reservation(available: u64, least: u64, for_store: bool) -> Option<u64> {
     let large = (least / 4 * 3).max(RESERVED_BYTES);
-    let sizes = [Some(large).filter(|_| for_store), Some(RESERVED_BYTES)];
+    let sizes = [for_store.then_some(large), Some(RESERVED_BYTES)];
     sizes.into_iter().flatten().find(|bytes| available > least + 4 * bytes)
 }
 

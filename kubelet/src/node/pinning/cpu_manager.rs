@@ -95,7 +95,7 @@ impl Policy {
     fn usable(&self, free: &Ids, count: usize) -> Result<Ids, Rejection> {
         if !self.full_cores_only {
             let available = free.len();
-            return Some(free.clone()).filter(|_| count <= available).ok_or_else(|| {
+            return (count <= available).then_some(free.clone()).ok_or_else(|| {
                 unexpected(&format!(
                     "not enough cpus available to satisfy request: requested={count}, \
                      available={available}"

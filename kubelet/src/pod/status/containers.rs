@@ -74,7 +74,7 @@ fn container_status(
         image_id: latest.map_or_else(String::new, |latest| latest.image_id.clone()),
         container_id: latest.map(|latest| format!("{ID_PREFIX}{}", latest.id)),
         ready,
-        started: Some(started).filter(|_| container_type != ContainerType::Ephemeral),
+        started: (container_type != ContainerType::Ephemeral).then_some(started),
         restart_count: latest.map_or(0, |latest| i32::try_from(latest.attempt).unwrap_or(i32::MAX)),
         state: Some(state),
         last_state,

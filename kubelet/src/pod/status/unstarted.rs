@@ -34,7 +34,7 @@ pub(super) fn final_state(
         ..ContainerStateTerminated::default()
     };
     let state = ContainerState { terminated: Some(terminated), ..ContainerState::default() };
-    Some(state).filter(|_| is_due && is_deleted(input))
+    (is_due && is_deleted(input)).then_some(state)
 }
 
 fn was_initialized(input: StatusInput<'_>) -> bool {

@@ -55,8 +55,7 @@ impl JsonPatch {
 
     /// Applies the patch. The document is unchanged if that fails.
     pub fn apply(&self, document: &mut Value) -> Result<(), Error> {
-        // Applied to a copy: the rollback of the library panics if an operation moved a value into
-        // itself.
+        // The operations are applied one by one, so only a copy keeps the patch atomic.
         let (mut next, mut copied) = (serde_json::Value::from(&*document), 0);
         for (index, operation) in self.0.0.iter().enumerate() {
             let operation = &*pointer::with_plain_indices(operation, &next);

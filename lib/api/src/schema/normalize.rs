@@ -344,7 +344,7 @@ fn bytes(text: CompactString) -> Result<Value, UnmarshalError> {
     match BASE64_STANDARD.decode(&text) {
         Ok(_) => Ok(text.into()),
         // Trailing bits are ignored.
-        Err(DecodeError::InvalidLastSymbol(at, _)) => match LENIENT.decode(&text) {
+        Err(DecodeError::InvalidLastSymbol { offset: at, .. }) => match LENIENT.decode(&text) {
             Ok(bytes) => Ok(BASE64_STANDARD.encode(bytes).into()),
             Err(_) => Err(invalid_byte(at)),
         },

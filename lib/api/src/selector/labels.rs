@@ -57,7 +57,7 @@ mod tests {
                     match_expressions: Some(vec![LabelSelectorRequirement {
                         key: "a".to_owned(),
                         operator: operator.to_owned(),
-                        values: values.clone(),
+                        values,
                     }]),
                 };
                 let parsed = Selector::from_typed(Some(&selector)).unwrap();

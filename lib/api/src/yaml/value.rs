@@ -72,8 +72,7 @@ impl Reader<'_, '_> {
 
     fn entries(&mut self, entries: &[usize], map: &mut Map) -> Result<(), Error> {
         let nodes = self.nodes;
-        for entry in entries.chunks_exact(2) {
-            let (key, value) = (entry[0], entry[1]);
+        for &[key, value] in entries.as_chunks().0 {
             if is_merge(&nodes[key]) {
                 self.merge(value, map)?;
                 continue;

@@ -21,7 +21,7 @@ use super::{CertificateVerifier, install_provider, peer::Validity, verifier};
 /// Returns a client configuration that trusts `trusted` and presents no client certificate.
 pub fn client_config(trusted: Vec<CertificateDer<'static>>) -> Result<ClientConfig, super::Error> {
     let verifier = verifier(Verifier::new(trusted)?);
-    let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
+    let builder = super::client_builder().dangerous().with_custom_certificate_verifier(verifier);
     Ok(builder.with_no_client_auth())
 }
 
@@ -61,7 +61,7 @@ fn chain_verifier<'a>(
     let mut store = RootCertStore::empty();
     // A system's bundle may contain certificates that cannot be parsed.
     store.add_parsable_certificates(roots.into_iter().cloned());
-    WebPkiServerVerifier::builder(Arc::new(store)).build()
+    WebPkiServerVerifier::builder_with_provider(Arc::new(store), super::provider()).build()
 }
 
 impl CertificateVerifier for Verifier {

@@ -153,7 +153,9 @@ mod tests {
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
         let key = aws_lc_rs::sign::any_supported_type(&key).unwrap();
         let shown = CertifiedKey::new(certificates(chain).unwrap(), key);
-        let config = ClientConfig::builder_with_protocol_versions(&[version])
+        let config = ClientConfig::builder_with_provider(tls::provider())
+            .with_protocol_versions(&[version])
+            .unwrap()
             .with_root_certificates(server.roots.store().unwrap())
             .with_client_cert_resolver(Arc::new(FixedCertificate(Arc::new(shown))));
         let (near, far) = tokio::io::duplex(64 << 10);

@@ -138,7 +138,9 @@ pub(super) struct RotatingServerVerifier {
 
 impl RotatingServerVerifier {
     pub(super) fn new(trust: Trust) -> Result<RotatingServerVerifier, Error> {
-        let initial = WebPkiServerVerifier::builder(trust.initial.clone()).build();
+        let initial =
+            WebPkiServerVerifier::builder_with_provider(trust.initial.clone(), super::provider())
+                .build();
         Ok(RotatingServerVerifier {
             trust,
             initial: initial.map_err(|e| Error::Config(e.to_string()))?,
@@ -156,7 +158,9 @@ impl CertificateVerifier for RotatingServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let current = match self.trust.replacement() {
-            Some(roots) => WebPkiServerVerifier::builder(roots).build().map_err(general)?,
+            Some(roots) => WebPkiServerVerifier::builder_with_provider(roots, super::provider())
+                .build()
+                .map_err(general)?,
             None => self.initial.clone(),
         };
         current.verify_server_cert(end_entity, intermediates, name, ocsp_response, now)

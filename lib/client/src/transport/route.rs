@@ -45,7 +45,7 @@ impl Proxy {
             return None;
         }
         let any = Uri::from_static("https://server");
-        Matcher::builder().all(url).build().intercept(&any).map(Proxy)
+        Matcher::builder().all(url).build_lossy().intercept(&any).map(Proxy)
     }
 
     /// A connection to a server through the proxy.

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use kontiki_base::digest::sha256;
 use kontiki_transfer::{Frame, Link, Message, Outcome, Task};
 use parking_lot::Mutex;
-use rand::RngCore;
+use rand::Rng;
 use rustic_core::{FileType, Id};
 use tokio::task::JoinSet;
 

@@ -9,7 +9,7 @@ use kontiki_feed::{
 };
 use kontiki_json::{Value, json};
 use kontiki_netproxy::policy::{PeerSet, PodInfo};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use crate::{hub::Hub, log::Log, peers::Pods};
 

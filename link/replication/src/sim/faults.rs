@@ -1,6 +1,6 @@
 //! The faults, and how a seed chooses them.
 
-use rand::{Rng, seq::IndexedRandom};
+use rand::{RngExt, seq::IndexedRandom};
 
 use super::{
     Bug, SECOND, Ticks,
@@ -74,7 +74,7 @@ impl World {
     /// Chooses a few kinds of faults, since rare coincidences need the same kinds again and again.
     pub(super) fn choose_faults(&mut self) -> Vec<Fault> {
         let count = self.rng.random_range(2..10);
-        all().choose_multiple(&mut self.rng, count).copied().collect()
+        all().sample(&mut self.rng, count).copied().collect()
     }
 
     /// Runs for a minute. Faults come in bursts, and prefer the moments after a change.

@@ -1,6 +1,6 @@
 //! The two nodes: what their agents see and do, and what their kernels and pods do in each tick.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::{
     Bug, SECOND, Ticks, drbd,

@@ -1,6 +1,6 @@
 //! The state of a run, its clock, and the check that it ends well.
 
-use rand::{Rng, SeedableRng, rngs::SmallRng};
+use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use super::{
     Bug, SECOND, Ticks,

@@ -25,8 +25,7 @@ impl Upload {
             seat.uploads_with_frames.fetch_add(1, Relaxed);
         }
         if (1..=SMALL_FRAME_MAX).contains(&length) {
-            let _ =
-                seat.waiting_frames.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1));
+            let _ = seat.waiting_frames.try_update(Relaxed, Relaxed, |count| count.checked_sub(1));
         }
     }
 

@@ -13,7 +13,6 @@ use netlink_packet_wireguard::{
     WireguardAttribute as Attribute, WireguardCmd, WireguardMessage, WireguardPeer,
     WireguardPeerAttribute as PeerAttribute, WireguardPeerFlags,
 };
-use netlink_sys::protocols::NETLINK_GENERIC;
 
 use super::device::{Config, Key, Peer, Status};
 use crate::{
@@ -33,7 +32,7 @@ const GENL_HDRLEN: usize = 4;
 const CTRL_ATTR_FAMILY_ID: u16 = 1;
 
 impl<F: GenlFamily + Emitable + Debug> Message for GenlMessage<F> {
-    const PROTOCOL: isize = NETLINK_GENERIC;
+    const PROTOCOL: i32 = libc::NETLINK_GENERIC;
 }
 
 pub(super) fn configure(link: &Link, config: &Config, now: u64) -> Result<(), Error> {

@@ -43,7 +43,7 @@ pub(super) fn from_object(live: Option<&Value>, object: &Value) -> Option<Worklo
         claims: Vec::new(),
     };
     add_claims(&mut workload, object);
-    Some(workload).filter(|_| live.is_some() || replicas != Replicas::Count(0))
+    (live.is_some() || replicas != Replicas::Count(0)).then_some(workload)
 }
 
 /// An object's template, its replicas, and how its controller replaces pods.

@@ -15,7 +15,7 @@ fn prefetches(bytes: usize) -> (tempfile::TempDir, Prefetches) {
     let directory = tempfile::tempdir().unwrap();
     let (state, ..) = crate::state::open(directory.path()).unwrap();
     let write = |key: u8| ((Space::Current, vec![key]), Some(vec![key; bytes].into()));
-    state.db().write([b'a', b'b'].map(write)).unwrap();
+    state.db().write(b"ab".map(write)).unwrap();
     let times = Arc::new(ReadTimes::default());
     while !times.are_slow() {
         times.count(true);

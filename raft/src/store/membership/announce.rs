@@ -3,10 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use kontiki_base::CancellationToken;
-use openraft::{ServerState, async_runtime::watch::WatchReceiver};
+use openraft::ServerState;
 
 use super::Inner;
-use crate::{peer::MembershipRequest, raft_types::MemberNode};
+use crate::{
+    peer::MembershipRequest, raft_types::MemberNode, store::server_changes::ServerChanges,
+};
 
 /// The delay before an announcement is repeated.
 const ANNOUNCE_PAUSE: Duration = Duration::from_secs(2);
@@ -24,10 +26,10 @@ fn is_announced(known: &MemberNode, own: &MemberNode, allowed: u32, leads: bool)
 
 /// Updates this member's addresses and version in the membership when they have changed.
 pub(super) async fn run(inner: Arc<Inner>, own: MemberNode, shutdown: CancellationToken) {
-    let mut server = inner.raft.server_metrics();
+    let mut server = ServerChanges::new(&inner.raft);
     let mut limit = inner.version_limit.subscribe();
     loop {
-        let metrics = server.borrow_and_update().clone();
+        let metrics = server.current();
         let known = metrics.membership_config.get_node(&inner.identity.member.0);
         let allowed = inner.version_limit.cap(own.version);
         if known == Some(&own) && allowed == own.version {

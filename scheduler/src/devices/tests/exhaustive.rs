@@ -1,7 +1,7 @@
 //! The allocator compared with a search that tries everything and checks only complete solutions.
 
 use kontiki_json::{Value, json};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::world::{DRIVER, World};
 

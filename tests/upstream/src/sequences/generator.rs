@@ -1,7 +1,7 @@
 //! Makes the steps of a sequence from a seed.
 
 use kontiki_json::{Value, json};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{
     edit::{Edit, Segment},
@@ -50,7 +50,7 @@ pub(super) fn sequence(kind: &Kind, seed: u64) -> Vec<Step> {
         // The first step is repeated without edits, because it may be rejected and later steps need
         // an object.
         if steps.is_empty() {
-            let plain = Step { edits: Vec::new(), twist: None, ..step.clone() };
+            let plain = Step { edits: Vec::new(), twist: None, ..step };
             steps.extend([step, plain]);
         } else {
             steps.push(step);

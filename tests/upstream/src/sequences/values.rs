@@ -2,7 +2,7 @@
 //! are valid.
 
 use kontiki_json::{Value, json};
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 use super::schema::Schema;
 use crate::server::{items, text};

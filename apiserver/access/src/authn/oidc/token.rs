@@ -1,7 +1,6 @@
 //! The parts of an ID token, read as kube-apiserver reads them.
 //!
-//! The parser of `jsonwebtoken` is not used, because it ignores critical headers and quoted
-//! timestamps.
+//! The parser of `jsonwebtoken` is not used, because it ignores quoted timestamps.
 
 use std::ops::RangeInclusive;
 

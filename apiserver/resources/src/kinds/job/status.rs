@@ -284,7 +284,7 @@ fn parse_indexes(text: &str, completions: i64) -> Result<Vec<(i64, i64)>, String
         };
         let previous = ranges.last().map(|(_, last)| *last);
         for (before, after) in
-            [(Some(range.0).filter(|_| limits.len() > 1), range.1), (previous, range.0)]
+            [((limits.len() > 1).then_some(range.0), range.1), (previous, range.0)]
         {
             if let Some(before) = before.filter(|before| *before >= after) {
                 return Err(format!("non-increasing order, previous: {before}, current: {after}"));

@@ -18,7 +18,7 @@ use rustix::{
     fs::{Mode, OFlags, ResolveFlags, openat2},
     ioctl::{Opcode, Updater, ioctl, opcode},
 };
-use walkdir::WalkDir;
+use walkdir::{WalkDir, os::unix::MetadataExt as _};
 
 use crate::local::mounted::Mounted;
 

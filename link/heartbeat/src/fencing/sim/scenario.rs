@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rand::{Rng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 
 use super::{SEEDS, Time};
 use crate::fencing::Voters;
@@ -51,7 +51,7 @@ pub(super) fn all() -> BTreeSet<u64> {
 
 /// Returns `count` random members with ids below `of`.
 fn some(count: usize, of: u64, rng: &mut StdRng) -> BTreeSet<u64> {
-    (0..of).choose_multiple(rng, count).into_iter().collect()
+    (0..of).sample(rng, count).into_iter().collect()
 }
 
 pub(super) fn faults(kind: Kind, seed: u64, rng: &mut StdRng) -> Vec<(Time, Fault)> {
@@ -129,7 +129,8 @@ fn any_fault(rng: &mut StdRng) -> Fault {
 }
 
 /// Returns up to three changes of voters by joint consensus: an entry with both sets, then an entry
-/// with the new set. Each entry waits until the previous entry is committed.
+/// with the new set. Like Raft, it leaves out the first if all majorities of the two sets overlap. Each
+/// entry waits until the previous entry is committed.
 fn changes_of_voters(lagging: &BTreeSet<u64>, rng: &mut StdRng) -> Vec<(Time, Fault)> {
     let mut faults = Vec::new();
     let mut voters = first_voters();
@@ -138,7 +139,11 @@ fn changes_of_voters(lagging: &BTreeSet<u64>, rng: &mut StdRng) -> Vec<(Time, Fa
         let count = rng.random_range(1..=5_usize);
         let old = voters.sets[0].clone();
         let new = some(count, MEMBERS, rng);
-        for sets in [vec![old, new.clone()], vec![new]] {
+        let always_overlap = old.len() / 2 + new.len() / 2 + 2 > old.union(&new).count();
+        // Earlier releases write both entries in any case.
+        let is_joint = !always_overlap || rng.random_bool(0.5);
+        let joint = is_joint.then(|| vec![old, new.clone()]);
+        for sets in joint.into_iter().chain([vec![new]]) {
             voters = Voters { index: voters.index + 1, sets };
             let mut arrivals: Vec<Time> = Vec::new();
             for member in 0..MEMBERS {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 
 use super::{Bug, Time, scenario::first_voters};
 use crate::fencing::{BootTime, Promise, Promises, Report, Voters};

@@ -1,6 +1,6 @@
 //! Requests with odd paths, hosts, forwarded headers, lengths and encodings.
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 /// A generated request. In its strings, each character stands for the byte with the same code.
 #[derive(Clone)]
