@@ -46,7 +46,7 @@ pub(crate) async fn serve(
         response::typed(StatusCode::OK, document.media_type, Body::full(document.bytes));
     let Some(hash) = document.hash else { return Some(response) };
     let headers = response.headers_mut();
-    if let Ok(tag) = HeaderValue::from_str(&format!("\"{hash}\"")) {
+    if let Ok(tag) = HeaderValue::from_bytes(format!("\"{hash}\"").as_bytes()) {
         headers.insert(header::ETAG, tag);
     }
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("public"));

@@ -105,7 +105,7 @@ pub async fn handle(state: Arc<ServerState>, mut context: RequestContext) -> Res
     context.warnings.extend(noted);
     for warning in &context.warnings {
         let text = format!("299 - {:?}", warning);
-        if let Ok(value) = HeaderValue::from_str(&text) {
+        if let Ok(value) = HeaderValue::from_bytes(text.as_bytes()) {
             response.headers_mut().append(http::header::WARNING, value);
         }
     }

@@ -49,7 +49,7 @@ pub async fn serve(
     if negotiation::prefers_protobuf(accepted)
         && !encode::is_known_kind(&row.api_version(), &row.kind)
     {
-        let rest = HeaderValue::from_str(&negotiation::without_protobuf(accepted)?);
+        let rest = HeaderValue::from_bytes(negotiation::without_protobuf(accepted)?.as_bytes());
         let rest = rest.map_err(|error| Status::bad_request(error.to_string()))?;
         context.parts.headers.insert(http::header::ACCEPT, rest);
     }

@@ -211,7 +211,8 @@ impl WatchHub {
             }
         }
         registry.notify_progress_waiters(&mut wake);
-        drop(registry);
+        // The caller locks again at once, which would starve those who open or drop a watch.
+        MutexGuard::unlock_fair(registry);
         for mailbox in wake {
             mailbox.wake();
         }

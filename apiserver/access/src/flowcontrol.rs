@@ -280,7 +280,9 @@ impl PriorityLevel {
 
 impl FlowSchema {
     fn new(matcher: Matcher, level: Arc<PriorityLevel>, level_uid: &str) -> FlowSchema {
-        let header = |uid: &str| HeaderValue::from_str(uid).unwrap_or(HeaderValue::from_static(""));
+        let header = |uid: &str| {
+            HeaderValue::from_bytes(uid.as_bytes()).unwrap_or(HeaderValue::from_static(""))
+        };
         let metrics = metrics::SchemaMetrics::new(&level.name, &matcher.name);
         FlowSchema {
             schema_uid: header(&matcher.uid),

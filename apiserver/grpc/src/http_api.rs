@@ -252,7 +252,7 @@ pub(crate) mod tests {
             (r#"299 - "unknown field \"größe\"""#, r#"unknown field "größe""#),
             (r#"299 - "a \u{7f}""#, r"a \u{7f}"),
         ] {
-            assert_eq!(warning(&HeaderValue::from_str(header).unwrap()), expected);
+            assert_eq!(warning(&HeaderValue::from_bytes(header.as_bytes()).unwrap()), expected);
         }
     }
 

@@ -168,7 +168,7 @@ mod tests {
     fn organizations_are_parsed_from_csr() {
         let mut params = rcgen::CertificateParams::default();
         params.distinguished_name.push(rcgen::DnType::OrganizationName, "system:masters");
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = kontiki_base::pki::generate_key().unwrap();
         let pem = params.serialize_request(&key).unwrap().pem().unwrap();
         let request = base64::engine::general_purpose::STANDARD.encode(pem);
         assert_eq!(subject(&request).unwrap().organizations, ["system:masters"]);

@@ -152,7 +152,7 @@ fn request(
     let mut headers: HeaderMap = dial::without_credentials(&context.parts.headers);
     remove_hop_by_hop(&mut headers);
     identity::set_headers(&mut headers, &context.user)?;
-    let host = HeaderValue::from_str(&address.to_string())?;
+    let host = HeaderValue::from_bytes(address.to_string().as_bytes())?;
     headers.insert(header::HOST, host);
     add_origin(&mut headers, context);
     let mut request = Request::new(body);
@@ -164,14 +164,17 @@ fn request(
 
 /// Adds what the other server's audit log needs: the ID of the request here, and the client's address.
 fn add_origin(headers: &mut HeaderMap, context: &RequestContext) {
-    let id = context.audit.as_ref().and_then(|record| HeaderValue::from_str(record.id()).ok());
+    let id = context
+        .audit
+        .as_ref()
+        .and_then(|record| HeaderValue::from_bytes(record.id().as_bytes()).ok());
     if let Some(id) = id {
         headers.insert("audit-id", id);
     }
     let Some(peer) = context.parts.extensions.get::<PeerAddress>() else { return };
     let known = headers.get(FORWARDED_FOR).and_then(|addresses| addresses.to_str().ok());
     let known = known.map(|addresses| format!("{addresses}, ")).unwrap_or_default();
-    if let Ok(addresses) = HeaderValue::from_str(&format!("{known}{}", peer.0.ip())) {
+    if let Ok(addresses) = HeaderValue::from_bytes(format!("{known}{}", peer.0.ip()).as_bytes()) {
         headers.insert(FORWARDED_FOR, addresses);
     }
 }

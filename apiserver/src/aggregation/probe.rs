@@ -96,7 +96,7 @@ pub(crate) async fn get(
         UserInfo { name: USER.to_owned(), groups: vec![MASTERS.to_owned()], ..UserInfo::default() };
     identity::set_headers(&mut headers, &user).map_err(|error| unsent(error.into()))?;
     headers.insert(header::ACCEPT, HeaderValue::from_static("application/json"));
-    if let Ok(host) = HeaderValue::from_str(&address.to_string()) {
+    if let Ok(host) = HeaderValue::from_bytes(address.to_string().as_bytes()) {
         headers.insert(header::HOST, host);
     }
     let mut request = Request::new(Empty::<Bytes>::new());

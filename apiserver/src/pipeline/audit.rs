@@ -60,7 +60,7 @@ pub(super) fn on_response(
     let Some(mut record) = context.audit.take() else { return (response, receipt) };
     record.request_object = context.annotations.request_object();
     let mut response = response;
-    if let Ok(id) = HeaderValue::from_str(record.id()) {
+    if let Ok(id) = HeaderValue::from_bytes(record.id().as_bytes()) {
         response.headers_mut().insert("audit-id", unindexed(id));
     }
     let answer =

@@ -51,7 +51,8 @@ pub fn accept(headers: &HeaderMap, protocol: &str) -> Result<Response<Body>, Sta
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
     let value = |text: &str| {
-        HeaderValue::from_str(text).map_err(|error| Status::internal_error(&error.to_string()))
+        HeaderValue::from_bytes(text.as_bytes())
+            .map_err(|error| Status::internal_error(&error.to_string()))
     };
     if !protocol.is_empty() {
         headers.insert(header::SEC_WEBSOCKET_PROTOCOL, value(protocol)?);

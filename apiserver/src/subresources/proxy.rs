@@ -93,7 +93,7 @@ fn split(path: &str) -> (&str, &str) {
 fn redirect(location: &str) -> Result<Response<Body>, Status> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
-    let location = HeaderValue::from_str(location);
+    let location = HeaderValue::from_bytes(location.as_bytes());
     let location = location.map_err(|error| Status::bad_request(error.to_string()))?;
     response.headers_mut().insert(header::LOCATION, location);
     Ok(response)
@@ -111,7 +111,7 @@ fn headers_for(headers: &HeaderMap, host: &str, path: &str) -> HeaderMap {
     let mut passed = dial::without_credentials(headers);
     remove_hop_by_hop(&mut passed);
     for (name, value) in [("host", host), ("x-forwarded-uri", path)] {
-        if let Ok(value) = HeaderValue::from_str(value)
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes())
             && !value.is_empty()
         {
             passed.insert(name, value);
@@ -138,7 +138,7 @@ fn client_response(response: Response<Body>, links: Links, permit: StreamPermit)
         let _ = &permit;
     });
     if !location.is_empty() {
-        if let Ok(rewritten) = HeaderValue::from_str(&links.rewrite(&location)) {
+        if let Ok(rewritten) = HeaderValue::from_bytes(links.rewrite(&location).as_bytes()) {
             parts.headers.insert(header::LOCATION, rewritten);
         }
         return Response::from_parts(parts, Body::stream(data));

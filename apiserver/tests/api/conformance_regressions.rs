@@ -51,7 +51,7 @@ async fn status_update_keeps_or_writes_metadata_as_upstream() {
 }
 
 fn signing_request() -> Value {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = kontiki_base::pki::generate_key().unwrap();
     let request = rcgen::CertificateParams::default().serialize_request(&key).unwrap();
     let pem = request.pem().unwrap();
     json!({

@@ -50,7 +50,8 @@ async fn node_asks_for_certificates_only_in_its_own_name() {
     for (name, code) in [("system:node:n1", 201), ("system:node:n2", 403)] {
         let mut wanted = rcgen::CertificateParams::default();
         wanted.distinguished_name.push(rcgen::DnType::CommonName, name);
-        let request = wanted.serialize_request(&rcgen::KeyPair::generate().unwrap()).unwrap();
+        let request =
+            wanted.serialize_request(&kontiki_base::pki::generate_key().unwrap()).unwrap();
         let request = json!({"metadata": {"generateName": "r"}, "spec": {
             "request": BASE64_STANDARD.encode(request.pem().unwrap()),
             "signerName": "kubernetes.io/kube-apiserver-client-kubelet",

@@ -26,7 +26,7 @@ struct Key {
 }
 
 fn key(id: &'static str) -> Key {
-    let pair = rcgen::KeyPair::generate().unwrap();
+    let pair = kontiki_base::pki::generate_key().unwrap();
     let point = pair.public_key_raw();
     let number = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
     let public = json!({

@@ -121,7 +121,7 @@ async fn send(
         }
     }
     for (name, value) in &target.headers {
-        request = request.header(name, value);
+        request = request.header(name, value.as_bytes());
     }
     let request = request.header(header::CONNECTION, "close").body(Empty::<Bytes>::new())?;
     let response = send_once(stream, request).await?;

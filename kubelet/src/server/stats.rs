@@ -27,7 +27,8 @@ pub(super) async fn handle(state: &ServerState, query: &str) -> Response<Body> {
     let summary = summary(node, &usage, disks.as_deref(), &volumes);
     let mut response = json_text(summary.to_string());
     let window = usage.window.map(duration::format);
-    if let Some(window) = window.and_then(|window| HeaderValue::from_str(&window).ok()) {
+    if let Some(window) = window.and_then(|window| HeaderValue::from_bytes(window.as_bytes()).ok())
+    {
         response.headers_mut().insert(CPU_WINDOW_HEADER, window);
     }
     response

@@ -139,7 +139,7 @@ impl std::fmt::Debug for Authority {
 impl Authority {
     /// A new self-signed root.
     pub fn generate(common_name: &str) -> Result<Authority, Error> {
-        let key = KeyPair::generate().map_err(failed("generate a key"))?;
+        let key = generate_key().map_err(failed("generate a key"))?;
         let certificate =
             authority_params(common_name).self_signed(&key).map_err(failed("sign an authority"))?;
         Ok(Authority { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
@@ -159,7 +159,7 @@ impl Authority {
     /// A new key with a certificate for it. The chain holds the root too, so that a joiner can
     /// compare it with the hash in its token.
     pub fn issue(&self, request: &CertificateRequest) -> Result<Identity, Error> {
-        let key = KeyPair::generate().map_err(failed("generate a key"))?;
+        let key = generate_key().map_err(failed("generate a key"))?;
         let certificate = request
             .params(self)?
             .signed_by(&key, &self.issuer()?)
@@ -227,12 +227,18 @@ pub fn fingerprint(der: &[u8]) -> String {
 /// A new key and a signing request for it: `(request, key)`, both PEM. The private key never
 /// leaves the machine that asked.
 pub fn signing_request() -> Result<(String, String), Error> {
-    let key = KeyPair::generate().map_err(failed("generate a key"))?;
+    let key = generate_key().map_err(failed("generate a key"))?;
     let request = CertificateParams::default()
         .serialize_request(&key)
         .and_then(|request| request.pem())
         .map_err(failed("write a signing request"))?;
     Ok((request, key.serialize_pem()))
+}
+
+/// Returns a new ECDSA P-256 key. All releases sign tokens and certificates with this kind, and
+/// rcgen's default is another.
+pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 #[cfg(test)]

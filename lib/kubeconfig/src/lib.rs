@@ -163,7 +163,7 @@ fn impersonate(user: &User, headers: &mut HeaderMap) -> Result<()> {
 
 /// A header value, marked as sensitive.
 fn value(what: &str, text: &str) -> Result<HeaderValue> {
-    let mut value = HeaderValue::from_str(text)
+    let mut value = HeaderValue::from_bytes(text.as_bytes())
         .with_context(|| format!("its {what} has characters that no header may have"))?;
     value.set_sensitive(true);
     Ok(value)

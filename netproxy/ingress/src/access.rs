@@ -93,7 +93,8 @@ impl Gate {
         if denial.status() == StatusCode::UNAUTHORIZED
             && let Some(page) =
                 self.access.external.as_ref().and_then(|external| external.sign_in.as_ref())
-            && let Some(location) = sent.render(page).and_then(|url| url.try_into().ok())
+            && let Some(location) =
+                sent.render(page).and_then(|url| url.into_bytes().try_into().ok())
         {
             denial = redirect(location);
         }

@@ -136,7 +136,7 @@ impl Handshakes {
         let mut parameters = rcgen::CertificateParams::new(["ingress.invalid".to_owned()])?;
         parameters.distinguished_name = rcgen::DistinguishedName::new();
         parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
-        let key = rcgen::KeyPair::generate()?;
+        let key = kontiki_base::pki::generate_key()?;
         let signed = parameters.self_signed(&key)?;
         let identity = Identity { chain_pem: signed.pem(), key_pem: key.serialize_pem() };
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();

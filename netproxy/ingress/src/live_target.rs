@@ -196,7 +196,7 @@ fn headers_in(map: &ConfigMap) -> Option<HeaderChanges> {
         let name = name.parse().ok().filter(may_change)?;
         match value.trim() {
             "" => changes.remove.push(name),
-            value => changes.set.push((name, value.parse().ok()?)),
+            value => changes.set.push((name, value.as_bytes().try_into().ok()?)),
         }
     }
     Some(changes)

@@ -76,7 +76,7 @@ fn identify(der: &[u8]) -> Option<HeaderMap> {
         (ISSUER, distinguished_name::text(certificate.issuer())),
         (CERTIFICATE, percent_encode(pem.as_bytes(), ESCAPED).to_string()),
     ] {
-        headers.insert(name, value.try_into().ok()?);
+        headers.insert(name, value.into_bytes().try_into().ok()?);
     }
     Some(headers)
 }

@@ -106,7 +106,7 @@ impl<'a> PodRequest<'a> {
             headers.append(name, value.clone());
         }
         self.added_headers(|name, value| {
-            if let Ok(value) = HeaderValue::from_str(value) {
+            if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
                 headers.insert(name, value);
             }
         });

@@ -14,10 +14,10 @@ const CLOUD_SDK: &str = "/usr/lib/google-cloud-sdk/bin";
 /// Returns a binary of the workspace, from the same build as the running test.
 pub fn built(name: &str) -> Result<PathBuf> {
     let test = std::env::current_exe().context("cannot find the test's own file")?;
-    let directory = test.ancestors().nth(2).context("a test without a target folder")?;
-    let binary = directory.join(name);
-    ensure!(binary.exists(), "{} is not built; run `cargo xtask test`", binary.display());
-    Ok(binary)
+    // Cargo puts the binaries into the profile's folder, and tests somewhere below it.
+    let mut candidates = test.ancestors().skip(1).map(|directory| directory.join(name));
+    let binary = candidates.find(|path| path.is_file());
+    binary.with_context(|| format!("{name} is not built; run `cargo xtask test`"))
 }
 
 /// Returns a file or directory that `cargo xtask setup` has put into its cache.

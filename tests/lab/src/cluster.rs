@@ -265,17 +265,11 @@ pub fn has_kubectl() -> bool {
     std::env::split_paths(&path).any(|directory| directory.join("kubectl").exists())
 }
 
-/// Returns the `kontiki` binary: `$KONTIKI_BIN`, or the binary in this program's directory or, for
-/// tests, in its parent.
+/// Returns the `kontiki` binary: `$KONTIKI_BIN`, or the one that was built with this program.
 pub fn product() -> anyhow::Result<PathBuf> {
     let path = match std::env::var_os("KONTIKI_BIN") {
         Some(path) => PathBuf::from(path),
-        None => {
-            let own = std::env::current_exe()?;
-            let sibling = own.with_file_name("kontiki");
-            let above = own.ancestors().nth(2).map(|directory| directory.join("kontiki"));
-            if sibling.exists() { sibling } else { above.unwrap_or(sibling) }
-        }
+        None => kontiki_testkit::programs::built("kontiki").context("KONTIKI_BIN is not set")?,
     };
     ensure!(path.exists(), "{} is not there; build it, or set KONTIKI_BIN", path.display());
     Path::canonicalize(&path).with_context(|| format!("find {}", path.display()))

@@ -45,7 +45,7 @@ pub fn remove_from_subprotocols(headers: &mut HeaderMap) {
     }
     let others: Vec<&str> =
         protocols(headers).filter(|protocol| !protocol.starts_with(PROTOCOL_PREFIX)).collect();
-    match HeaderValue::from_str(&others.join(",")) {
+    match HeaderValue::from_bytes(others.join(",").as_bytes()) {
         Ok(others) => drop(headers.insert(header::SEC_WEBSOCKET_PROTOCOL, others)),
         Err(_) => drop(headers.remove(header::SEC_WEBSOCKET_PROTOCOL)),
     }

@@ -392,7 +392,7 @@ mod tests {
             SanType::IpAddress([192, 0, 2, 7].into()),
         ];
         change(&mut params);
-        let key = KeyPair::generate().unwrap();
+        let key = crate::pki::generate_key().unwrap();
         params.serialize_request(&key).unwrap().pem().unwrap()
     }
 

@@ -68,7 +68,7 @@ fn basic(reader: &mut Reader<'_>) -> Option<BasicAuth> {
     let is_map = reader.choice("auth-secret-type", &[("auth-file", false), ("auth-map", true)]);
     let challenge = reader.parse("auth-realm", "one line of text", |realm| {
         let quoted = realm.replace('\\', r"\\").replace('"', "\\\"");
-        format!("Basic realm=\"{quoted}\"").parse().ok()
+        format!("Basic realm=\"{quoted}\"").into_bytes().try_into().ok()
     });
     Some(BasicAuth {
         secret: reader.reference("auth-secret")?,

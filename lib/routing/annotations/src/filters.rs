@@ -82,7 +82,8 @@ fn cors(reader: &mut Reader<'_>) -> Option<Filter> {
     }
     let mut names = |name| {
         reader.parse(name, "a list of names", |text| {
-            HeaderValue::from_str(values::made_of(&text.replace('\n', " "), "-_*, ")?).ok()
+            HeaderValue::from_bytes(values::made_of(&text.replace('\n', " "), "-_*, ")?.as_bytes())
+                .ok()
         })
     };
     Some(Filter::Cors(Box::new(Cors {

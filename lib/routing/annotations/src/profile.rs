@@ -290,8 +290,9 @@ impl<'a> Profile<'a> {
             ("x-service-name", service),
             ("x-service-port", &port),
         ];
-        let header =
-            |(name, value): (_, &str)| Some((HeaderName::from_static(name), value.parse().ok()?));
+        let header = |(name, value): (_, &str)| {
+            Some((HeaderName::from_static(name), value.as_bytes().try_into().ok()?))
+        };
         Some(Box::new(ErrorPages {
             backend,
             statuses: self.error_statuses.clone(),

@@ -78,7 +78,7 @@ fn header_changes(written: &HeaderFilter) -> Result<HeaderChanges, Problem> {
 
 /// Parses a header value, without the trailing line break that a YAML block scalar adds.
 fn header_value(text: &str) -> Result<HeaderValue, Problem> {
-    text.trim_ascii().parse().map_err(|_| unsupported("header value", text))
+    text.trim_ascii().as_bytes().try_into().map_err(|_| unsupported("header value", text))
 }
 
 fn host(name: &str) -> Result<String, Problem> {

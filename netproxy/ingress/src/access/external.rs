@@ -147,7 +147,7 @@ impl External {
             ("x-auth-request-redirect", &redirect),
             ("x-sent-from", "nginx-ingress-controller"),
         ] {
-            headers.insert(name, value.parse().ok()?);
+            headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).ok()?);
         }
         for (name, template) in self.headers.iter().chain(&wanted.headers) {
             let value = sent.render_header(template, &Groups::default())?;
@@ -156,7 +156,7 @@ impl External {
             } else if value.is_empty() {
                 to.head.headers.remove(name);
             } else {
-                to.head.headers.insert(name, HeaderValue::try_from(value).ok()?);
+                to.head.headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).ok()?);
             }
         }
         Some(url)

@@ -99,7 +99,7 @@ pub(crate) fn new_cookie(
         same_site.map(|value| format!("SameSite={value}")),
     ];
     let parts: Vec<String> = parts.iter().flatten().map(|part| part.replace(';', "%3B")).collect();
-    parts.join("; ").try_into().ok()
+    parts.join("; ").into_bytes().try_into().ok()
 }
 
 fn session(affinity: &Affinity, headers: &HeaderMap) -> Option<(u64, u64)> {

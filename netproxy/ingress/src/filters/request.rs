@@ -80,7 +80,7 @@ impl<'a> Filtered<'a> {
             Filter::RequestHeader(name, _) if !may_change(name) => {}
             Filter::RequestHeader(name, value) => {
                 let text = self.sent.render_header(value, &self.groups).ok_or(NOT_REWRITTEN)?;
-                let value = HeaderValue::try_from(text).map_err(|_| NOT_REWRITTEN)?;
+                let value = HeaderValue::from_bytes(text.as_bytes()).map_err(|_| NOT_REWRITTEN)?;
                 self.remove_lookalikes(name);
                 self.follow_scheme(name, &value);
                 let headers = &mut self.outgoing.head.headers;

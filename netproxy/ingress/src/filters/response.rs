@@ -43,7 +43,7 @@ fn change_header(
     }
     let value =
         sent.render_header(&change.value, &Groups::default()).filter(|value| !value.is_empty());
-    if let Some(Ok(value)) = value.map(HeaderValue::try_from) {
+    if let Some(Ok(value)) = value.map(|text| HeaderValue::from_bytes(text.as_bytes())) {
         headers.append(&change.name, value);
     }
 }
@@ -93,7 +93,7 @@ fn edit(headers: &mut HeaderMap, name: HeaderName, change: impl Fn(&str) -> Opti
     for value in values {
         if bytes + value.len() <= SEARCHED_MAX
             && let Some(new) = str::from_utf8(value.as_bytes()).ok().and_then(&change)
-            && let Ok(new) = new.try_into()
+            && let Ok(new) = new.as_bytes().try_into()
         {
             *value = new;
         }

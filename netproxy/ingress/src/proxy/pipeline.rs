@@ -405,7 +405,7 @@ impl<'a> Pipeline<'a> {
         for (name, value) in [
             ("x-code", Some(status.as_u16().into())),
             ("x-format", self.sent.head.headers.get(header::ACCEPT).cloned()),
-            ("x-original-uri", self.sent.target().parse().ok()),
+            ("x-original-uri", self.sent.target().as_bytes().try_into().ok()),
         ] {
             match value {
                 Some(value) => headers.insert(name, value),

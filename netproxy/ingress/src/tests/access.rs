@@ -68,7 +68,7 @@ async fn ask(world: &World, path: &str, headers: Pairs<'_>) -> Reply {
     let mut request = get(path);
     for (name, value) in headers {
         let name: http::HeaderName = name.parse().unwrap();
-        request.headers_mut().insert(name, value.parse().unwrap());
+        request.headers_mut().insert(name, value.as_bytes().try_into().unwrap());
     }
     world.send(request).await
 }

@@ -94,7 +94,7 @@ async fn attempt(
     };
     let request = Request::post(path)
         .header(header::HOST, server)
-        .header(header::AUTHORIZATION, format!("Bearer {}", token.bearer()))
+        .header(header::AUTHORIZATION, format!("Bearer {}", token.bearer()).into_bytes())
         .header(header::CONTENT_TYPE, "application/json")
         .body(Full::new(body))
         .map_err(|error| AttemptError::Permanent(error.into()))?;

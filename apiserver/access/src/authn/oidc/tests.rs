@@ -13,7 +13,7 @@ const URL: &str = "https://issuer.invalid";
 /// Starts a mock issuer. Also returns a function that builds its settings for a username prefix,
 /// and a token that is valid from Unix time 1000 to 2000.
 async fn issuer() -> (Mock, impl Fn(&str) -> Settings, String) {
-    let key = EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der());
+    let key = EncodingKey::from_ec_der(&kontiki_base::pki::generate_key().unwrap().serialize_der());
     let public = json!(Jwk::from_encoding_key(&key, Algorithm::ES256).unwrap());
     let mock = Mock::start(move |call: Call| {
         let own = format!("https://{}/keys", call.headers["host"].to_str().unwrap());
@@ -80,7 +80,7 @@ async fn cached_tokens_expire_and_follow_changes_of_their_issuer() {
 async fn self_signed_issuer(keys: Arc<Mutex<Value>>) -> Mock {
     let mut parameters = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     parameters.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = kontiki_base::pki::generate_key().unwrap();
     let certificate_pem = parameters.self_signed(&key).unwrap().pem();
     let identity = Identity { chain_pem: certificate_pem.clone(), key_pem: key.serialize_pem() };
     let authority = Authority { certificate_pem, key_pem: key.serialize_pem() };
@@ -162,8 +162,9 @@ async fn tokens_get_the_answers_of_kube_apiserver() {
 
 #[tokio::test]
 async fn a_key_that_is_replaced_under_its_id_is_fetched() {
-    let [old, new] = [(); 2]
-        .map(|()| EncodingKey::from_ec_der(&rcgen::KeyPair::generate().unwrap().serialize_der()));
+    let [old, new] = [(); 2].map(|()| {
+        EncodingKey::from_ec_der(&kontiki_base::pki::generate_key().unwrap().serialize_der())
+    });
     let key_set = |key: &EncodingKey| {
         let mut public = json!(Jwk::from_encoding_key(key, Algorithm::ES256).unwrap());
         public["kid"] = "main".into();

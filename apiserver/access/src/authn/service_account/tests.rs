@@ -23,7 +23,7 @@ fn claims(now: i64) -> Claims {
 }
 
 fn keys() -> TokenKeys {
-    let pem = rcgen::KeyPair::generate().unwrap().serialize_pem();
+    let pem = kontiki_base::pki::generate_key().unwrap().serialize_pem();
     TokenKeys::new(&pem, "issuer").unwrap()
 }
 
@@ -76,7 +76,7 @@ fn file(name: &str) -> std::path::PathBuf {
 }
 
 fn new_key() -> String {
-    rcgen::KeyPair::generate().unwrap().serialize_pem()
+    kontiki_base::pki::generate_key().unwrap().serialize_pem()
 }
 
 fn keys_with(own: &str, flags: &Flags) -> TokenKeys {

@@ -67,13 +67,13 @@ fn pem_blocks(text: &[u8], wanted: fn(&str) -> bool) -> (Vec<Vec<u8>>, Vec<Strin
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, KeyPair};
+    use rcgen::CertificateParams;
 
     use super::*;
 
     #[test]
     fn mismatched_tls_key_pairs_are_reported() {
-        let [one, other] = [0; 2].map(|_| KeyPair::generate().expect("a key"));
+        let [one, other] = [0; 2].map(|_| kontiki_base::pki::generate_key().expect("a key"));
         let params = CertificateParams::new(vec!["a.example".to_owned()]).expect("a name");
         let certificate = params.self_signed(&one).expect("a certificate").pem();
         let (right, wrong) = (one.serialize_pem(), other.serialize_pem());

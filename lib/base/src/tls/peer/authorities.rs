@@ -235,7 +235,7 @@ impl Limits {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, CustomExtension, KeyPair};
+    use rcgen::{CertificateParams, CustomExtension};
 
     use super::*;
 
@@ -248,7 +248,7 @@ mod tests {
             extension.set_criticality(is_critical);
             let mut parameters = CertificateParams::default();
             parameters.custom_extensions.push(extension);
-            let client = parameters.self_signed(&KeyPair::generate().unwrap()).unwrap();
+            let client = parameters.self_signed(&crate::pki::generate_key().unwrap()).unwrap();
             let chain = [client.der().clone()];
             let authorities = ExternalAuthorities::from_iter(chain.clone());
             assert_eq!(authorities.verify(&chain, UnixTime::now()).is_err(), is_critical);

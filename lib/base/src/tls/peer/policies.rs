@@ -39,7 +39,6 @@ pub(super) fn are_satisfied(chain: &[X509Certificate<'_>]) -> bool {
 mod tests {
     use rcgen::{
         BasicConstraints, CertificateParams, CertifiedIssuer, CustomExtension, DnType, IsCa,
-        KeyPair,
     };
     use rustls::pki_types::UnixTime;
 
@@ -59,7 +58,7 @@ mod tests {
 
     #[test]
     fn an_intermediate_can_require_its_policy_of_clients() {
-        let key = || KeyPair::generate().unwrap();
+        let key = || crate::pki::generate_key().unwrap();
         let authority = || IsCa::Ca(BasicConstraints::Unconstrained);
         let root =
             CertifiedIssuer::self_signed(parameters("root", authority(), None), key()).unwrap();

@@ -32,7 +32,7 @@ struct Party {
 /// CA, and a name that starts with `expired` gives an expired certificate.
 fn party(name: &str, parent: Option<&Party>) -> Party {
     let mut parameters = CertificateParams::default();
-    let key = KeyPair::generate().unwrap();
+    let key = kontiki_base::pki::generate_key().unwrap();
     parameters.distinguished_name = DistinguishedName::new();
     parameters.distinguished_name.push(DnType::OrganizationName, "Shop, Inc");
     parameters.distinguished_name.push(DnType::CommonName, name);

@@ -26,7 +26,7 @@ pub(super) struct Authority {
 impl Authority {
     pub(super) fn new(name: &str, parent: Option<&Authority>) -> Authority {
         let mut own = CertificateParams::default();
-        let key = KeyPair::generate().unwrap();
+        let key = kontiki_base::pki::generate_key().unwrap();
         own.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         own.distinguished_name.push(DnType::CommonName, name);
         if name == "expired" {
@@ -46,7 +46,7 @@ impl Authority {
     pub(super) fn issue(&self, host: &str) -> Identity {
         let mut own = CertificateParams::new([host.to_owned()]).unwrap();
         own.subject_alt_names.push(SanType::URI(format!("spiffe://{host}").try_into().unwrap()));
-        let key = KeyPair::generate().unwrap();
+        let key = kontiki_base::pki::generate_key().unwrap();
         let leaf = own.signed_by(&key, &self.issuer).unwrap().pem();
         Identity { chain_pem: leaf + self.intermediates.as_str(), key_pem: key.serialize_pem() }
     }

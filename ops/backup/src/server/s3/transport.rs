@@ -83,7 +83,7 @@ impl Transport {
 fn with_host_header(mut request: Request<Bytes>) -> Result<Request<Bytes>> {
     let uri = std::mem::take(request.uri_mut()).into_parts();
     let host = uri.authority.context("the address has no host")?;
-    request.headers_mut().insert(header::HOST, HeaderValue::from_str(host.as_str())?);
+    request.headers_mut().insert(header::HOST, HeaderValue::from_bytes(host.as_str().as_bytes())?);
     // Formatting turns an empty path into `/`.
     let target = uri.path_and_query.context("the address has no path")?.to_string();
     *request.uri_mut() = target.parse::<Uri>()?;
