@@ -193,7 +193,9 @@ async fn order(
     if polled? != OrderStatus::Ready {
         bail!("the authority has declared the order invalid");
     }
-    let key_pem = order.finalize().await?;
+    let (csr, key_pem) =
+        kontiki_base::pki::server_request(request.hosts.keys().cloned().collect())?;
+    order.finalize_csr(&csr).await?;
     let identity = Identity { chain_pem: order.poll_certificate(&POLLING).await?, key_pem };
     identity.check().context("the issued certificate cannot be used")?;
     Ok(identity)

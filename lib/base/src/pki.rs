@@ -235,6 +235,15 @@ pub fn signing_request() -> Result<(String, String), Error> {
     Ok((request, key.serialize_pem()))
 }
 
+/// Returns the DER of a request for a server's certificate, and the PEM of its new key.
+pub fn server_request(hosts: Vec<String>) -> Result<(Vec<u8>, String), Error> {
+    let key = generate_key().map_err(failed("generate a key"))?;
+    let mut params = CertificateParams::new(hosts).map_err(failed("make a request"))?;
+    params.distinguished_name = DistinguishedName::new();
+    let request = params.serialize_request(&key).map_err(failed("make a request"))?;
+    Ok((request.der().to_vec(), key.serialize_pem()))
+}
+
 /// Returns a new ECDSA P-256 key. All releases sign tokens and certificates with this kind, and
 /// rcgen's default is another.
 pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
@@ -244,6 +253,17 @@ pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_are_p256() {
+        let (_, server_key) = server_request(vec!["a.example".to_owned()]).unwrap();
+        for pem in [server_key, signing_request().unwrap().1] {
+            assert_eq!(
+                KeyPair::from_pem(&pem).unwrap().algorithm(),
+                &rcgen::PKCS_ECDSA_P256_SHA256
+            );
+        }
+    }
     use x509_parser::prelude::*;
 
     fn subject(pem: &str) -> (String, String) {

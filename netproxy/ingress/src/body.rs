@@ -183,7 +183,7 @@ impl Body for RequestBody {
             let expired = body.deadline.poll(cx, body.stalled_max);
             return expired.map(|()| Some(Err(Failure::RequestTimeout)));
         };
-        // hyper reports a stream that was reset with `NO_ERROR` as if it had ended normally.
+        // A stream without its end is incomplete, even if it was reset with `NO_ERROR`.
         if frame.is_none() && body.version == Version::HTTP_2 && !body.incoming.is_end_stream() {
             return Poll::Ready(Some(Err(Failure::RequestIncomplete)));
         }

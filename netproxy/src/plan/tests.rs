@@ -226,6 +226,12 @@ const ROWS: &[(&str, &str, &[&str])] = &[
             "192.0.2.8 tcp 80 -> reject for 10.0.0.0/8",
         ],
     ),
+    // A range with leading zeros must not be dropped, because that would allow all clients.
+    (
+        "ip=10.43.0.1 lb=192.0.2.8 ranges=172.016.001.0/24",
+        "",
+        &["10.43.0.1 tcp 80 -> reject", "192.0.2.8 tcp 80 -> reject for 172.16.1.0/24"],
+    ),
     // The node's address is in the range, so the load balancer's address is allowed too.
     (
         "ip=10.43.0.1 lb=192.0.2.8 ranges=198.51.100.0/24",

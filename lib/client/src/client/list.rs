@@ -68,3 +68,15 @@ impl<T> List<T> {
 pub(super) fn revision(json: &[u8]) -> Result<Option<u64>, Error> {
     Ok(parse::<ListBody<'_>>("list", json)?.metadata.resource_version.parse().ok())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_item_with_the_private_key_of_the_parser_does_not_fail_the_list() {
+        let json = br#"{"items":[{"attributes":{"$serde_json::private::RawValue":"x"}},{}]}"#;
+        let list = List::decode(json, |item| Ok(item.len())).unwrap();
+        assert_eq!(list.items.len(), 2);
+    }
+}
