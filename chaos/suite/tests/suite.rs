@@ -11,7 +11,7 @@ use kontiki_json::{Value, json};
 
 /// Runs the suite in a directory; returns its exit code and all that it printed.
 fn chaos(directory: &Path, arguments: &str) -> Result<(i32, String)> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_kontiki-chaos"));
+    let mut command = Command::new(kontiki_testkit::programs::built("kontiki-chaos")?);
     command.args(arguments.split(' ')).current_dir(directory);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let lab = format!("kontiki-lab-{}-", child.id());
