@@ -9,6 +9,7 @@
 //! says. A broken connection is no silence: after one, members campaign as early as ever.
 
 mod grace;
+mod handover;
 mod quorum_loss;
 
 use std::{
@@ -20,7 +21,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::grace::Grace;
-pub(crate) use self::quorum_loss::QuorumLoss;
+pub(crate) use self::{handover::Handover, quorum_loss::QuorumLoss};
 
 /// The longest time for which a constantly stalled member holds elections back, in leader leases.
 const HELD_BACK_LEASES_MAX: u32 = 6;

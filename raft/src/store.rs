@@ -53,7 +53,7 @@ use crate::{
     peer::Peers,
     proposals::Sequencer,
     runtime::blocking,
-    stall_detector::StallDetector,
+    stall_detector::{Handover, StallDetector},
     state::{AppliedState, Raft},
     types::{
         Consistency, Leadership, MemberId, RangeReply, RangeRequest, Revision, Txn, TxnReply,
@@ -84,8 +84,7 @@ struct Inner {
     isolated: watch::Sender<bool>,
     fence: watch::Sender<Option<Fence>>,
     stall_detector: Arc<StallDetector>,
-    /// Until when the last transfer of the leadership may take.
-    handover_until: Mutex<Option<tokio::time::Instant>>,
+    handover: Handover,
     /// Serializes changes of the membership.
     membership: tokio::sync::Mutex<()>,
     read_indexes: ReadIndexes,

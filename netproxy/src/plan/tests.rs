@@ -226,6 +226,12 @@ const ROWS: &[(&str, &str, &[&str])] = &[
             "192.0.2.8 tcp 80 -> reject for 10.0.0.0/8",
         ],
     ),
+    // As in kube-proxy, ranges of the other family do not restrict an address.
+    (
+        "ip=10.43.0.1 lb=192.0.2.8 ranges=fd00::/8",
+        "",
+        &["10.43.0.1 tcp 80 -> reject", "192.0.2.8 tcp 80 -> reject"],
+    ),
     // A range with leading zeros must not be dropped, because that would allow all clients.
     (
         "ip=10.43.0.1 lb=192.0.2.8 ranges=172.016.001.0/24",

@@ -48,12 +48,7 @@ pub(super) async fn run(inner: Arc<Inner>, timing: Timing, shutdown: Cancellatio
         let stalled = hold.tick(lag, now) && follows;
         stalls.set_stalled(stalled);
         let waits = factor > 1 && follows && stalls.leader_silence() < lease * factor;
-        if follows {
-            *inner.handover_until.lock() = None;
-        }
-        // openraft would campaign again after one election timeout, and so defeat a successor whose
-        // disk is slow. One that dies before its first append looks the same, and is waited for too.
-        let hands_over = inner.handover_until.lock().is_some_and(|until| now < until);
+        let hands_over = inner.handover.tick(follows, now);
         let may_elect = !stalled
             && !hands_over
             && !waits

@@ -26,7 +26,7 @@ use crate::{
     proposals::Sequencer,
     raft_types::MemberNode,
     runtime::{CallerRuntime, blocking},
-    stall_detector::StallDetector,
+    stall_detector::{Handover, StallDetector},
     state::{self, AppliedEntry, Raft, StateMachine},
     types::MemberId,
 };
@@ -255,7 +255,7 @@ async fn start(
         fence: watch::Sender::new(None),
         isolated: watch::Sender::default(),
         stall_detector,
-        handover_until: Mutex::default(),
+        handover: Handover::default(),
         membership: tokio::sync::Mutex::default(),
         read_indexes,
         batching,

@@ -38,6 +38,8 @@ async fn the_next_leader_renews_with_the_same_account() {
         [&first, &second].map(|identity| lifetime(&identity.chain_pem, &request).unwrap());
     assert!(old.renewal <= jiff::Timestamp::now() && old.end < new.end);
     assert_ne!(first.key_pem, second.key_pem);
+    let p256_in_pkcs8 = "MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEH";
+    assert!(first.key_pem.contains(p256_in_pkcs8), "the key is of another kind");
     assert_eq!(world.state().account_key().await.unwrap(), account);
     assert_eq!(world.api.get(&secret("shop")).unwrap()["type"], "kubernetes.io/tls");
     assert!(world.api.get(CHALLENGES).unwrap()["data"].is_null());

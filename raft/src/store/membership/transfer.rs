@@ -66,7 +66,7 @@ impl Inner {
             Err(reason) => return Attempt::Refused(reason),
         };
         let mut leadership = self.leadership.subscribe();
-        *self.handover_until.lock() = Some(tokio::time::Instant::now() + HANDOVER_MAX);
+        self.handover.begin(tokio::time::Instant::now() + HANDOVER_MAX);
         if self.raft.trigger().transfer_leader(successor).await.is_err() {
             return Attempt::Stopped;
         }
