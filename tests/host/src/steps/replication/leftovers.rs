@@ -38,8 +38,11 @@ fn record_outlasts_devices(cluster: &Cluster, roles: &Fault, upper: &str) -> Res
         umount --all-targets /dev/dm-7700
         {REMOVE} {upper} {upper}-front"
     ))?;
+    // An interrupted growth of the files can leave DRBD without stable pages.
+    roles.writer.run("echo 0 > /sys/block/drbd7700/queue/stable_writes")?;
     restart_agent(roles)?;
-    wait_for_pod(cluster, roles)
+    wait_for_pod(cluster, roles)?;
+    roles.writer.expect("cd /sys/block/dm-7700/queue; cat discard_max_bytes stable_writes", "0 1")
 }
 
 /// The volume has grown without a pod, so the devices above DRBD have not followed.
@@ -60,11 +63,7 @@ fn lower_device_is_smaller(cluster: &Cluster, roles: &Fault, upper: &str) -> Res
         .wait("DRBD has grown", || roles.writer.expect("cat /sys/block/drbd7700/size", &sectors))?;
     keep_from_standby(roles)?;
     roles.writer.expect(lower_size, &former_sectors)?;
-    // An interrupted growth of the files can also leave DRBD without stable pages.
-    roles.writer.run(&format!(
-        "{REMOVE} {upper}
-        cd /sys/block/drbd7700; echo 0 | tee queue/stable_writes holders/*/queue/stable_writes"
-    ))?;
+    roles.writer.run(&format!("{REMOVE} {upper}"))?;
     restart_agent(roles)?;
     kubectl("scale statefulset db --replicas=1")?;
     wait_for_pod(cluster, roles)?;
@@ -73,8 +72,7 @@ fn lower_device_is_smaller(cluster: &Cluster, roles: &Fault, upper: &str) -> Res
         ensure!(claim["status"]["capacity"]["storage"] == size, "{}", claim["status"]);
         Ok(())
     })?;
-    let upper_state = "cd /sys/block/dm-7700; cat size queue/stable_writes";
-    roles.writer.expect(upper_state, &format!("{sectors} 1"))
+    roles.writer.expect("cat /sys/block/dm-7700/size", &sectors)
 }
 
 fn restart_agent(roles: &Fault) -> Result<()> {
