@@ -1,6 +1,8 @@
 # shellcheck shell=sh disable=SC2119,SC2120,SC2154
 # Functions for one DRBD device with the settings of the design. $here and $there are the addresses.
 PATH=$PATH:/usr/lib/drbd
+# udev's rules for dmsetup come with the layer. If it has not read them yet, dmsetup would wait for ever.
+export DM_DISABLE_UDEV=1
 work=/run/drbd-test
 mkdir -p $work
 cd $work || exit
