@@ -84,8 +84,8 @@ fn volume_grows(cluster: &Cluster, roles: &Fault) -> Result<()> {
     let log = roles.writer.run("dmesg")?;
     ensure!(!log.contains("Began resync"), "the new part was copied: {log}");
     let below = "cd /sys/block/drbd7700/slaves
-        cat */queue/discard_max_bytes */queue/stable_writes | uniq";
-    roles.writer.expect(below, "0 1")?;
+        cat */queue/discard_max_bytes */queue/stable_writes";
+    roles.writer.expect(below, "0 0 1 1")?;
     let queue = "cd /sys/block/dm-7700/queue; cat discard_max_bytes stable_writes";
     roles.writer.expect(queue, "0 1")
 }
