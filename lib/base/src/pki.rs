@@ -252,6 +252,8 @@ pub fn generate_key() -> Result<KeyPair, rcgen::Error> {
 
 #[cfg(test)]
 mod tests {
+    use x509_parser::prelude::*;
+
     use super::*;
 
     #[test]
@@ -264,7 +266,6 @@ mod tests {
             );
         }
     }
-    use x509_parser::prelude::*;
 
     fn subject(pem: &str) -> (String, String) {
         let der = crate::tls::certificates(pem).unwrap();
