@@ -1,10 +1,12 @@
 //! Compares Kontiki with Kubernetes. [`sequences`] of requests and a table of [`rights`] run
 //! against both API servers, and [`e2e`] and [`gateway`] run upstream's own tests. [`kept`] has
-//! regression cases for the differences found.
+//! regression cases for the differences found. [`moving`] moves upstream's clusters to Kontiki and
+//! back.
 
 pub mod e2e;
 pub mod gateway;
 pub mod kept;
+pub mod moving;
 pub mod rights;
 pub mod sequences;
 pub mod server;

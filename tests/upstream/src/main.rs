@@ -5,7 +5,7 @@ use std::{io::Write, path::PathBuf, process::ExitCode};
 use anyhow::Result;
 use clap::{Args, Parser};
 use kontiki_upstream::{
-    e2e, gateway, kept, rights, say, sequences,
+    e2e, gateway, kept, moving, rights, say, sequences,
     server::{Pair, Server},
 };
 
@@ -30,6 +30,11 @@ enum Command {
     E2e(e2e::Options),
     /// Run the conformance suite of Gateway API on one server and two workers in the lab
     Gateway(gateway::Options),
+    /// Move clusters of upstream's programs to Kontiki and back, in the lab
+    Moving(moving::Options),
+    /// The conversion webhook of `moving`, which runs it as a pod
+    #[command(hide = true)]
+    ConvertWidgets { keys: PathBuf },
 }
 
 #[derive(Args)]
@@ -79,5 +84,9 @@ fn run(command: Command) -> Result<bool> {
         }),
         Command::E2e(options) => e2e::run(&options),
         Command::Gateway(options) => gateway::run(&options),
+        Command::Moving(options) => moving::run(&options),
+        Command::ConvertWidgets { keys } => {
+            runtime()?.block_on(moving::convert_widgets(&keys)).map(|()| true)
+        }
     }
 }
