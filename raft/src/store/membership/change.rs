@@ -150,8 +150,12 @@ impl Inner {
         keep_removed_as_learners: bool,
     ) -> Attempt<()> {
         let settled = |raft: &RaftMetrics<TypeConfig>| {
+            // openraft refuses a change, and logs an error, before the leader's first commit.
+            let committed_term = raft.cluster_committed.map(|id| id.committed_leader_id().term);
+            let is_last_change_committed =
+                raft.membership_config.log_id() == raft.committed_membership_config.log_id();
             raft.state != ServerState::Leader
-                || raft.membership_config.log_id() == raft.committed_membership_config.log_id()
+                || (is_last_change_committed && committed_term == Some(raft.current_term))
         };
         let waited = self.raft.wait(Some(SETTLED_WITHIN)).metrics(settled, "membership").await;
         let now = match waited {
