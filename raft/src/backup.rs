@@ -171,6 +171,16 @@ pub fn restore(
     store: &Path,
     name: &str,
 ) -> Result<(Inspection, Restored), BackupError> {
+    restore_above(backup, store, name, Revision(0))
+}
+
+/// Like [`restore`], for a store whose clients may know revisions up to `known` from another store.
+pub fn restore_above(
+    backup: &Path,
+    store: &Path,
+    name: &str,
+    known: Revision,
+) -> Result<(Inspection, Restored), BackupError> {
     directory::refuse_mount_point(store)?;
     if directory::has_entries(store).map_err(BackupError::io("look into", store))? {
         return Err(BackupError::Store {
@@ -185,7 +195,8 @@ pub fn restore(
     directory::sync_all(&state).map_err(BackupError::io("write", &state))?;
     let Manifest { cluster, generation, .. } = inspection.manifest;
     let before = crate::identity::ClusterIdentity { id: cluster, generation };
-    let restored = restore::perform(&fresh, before, name).map_err(BackupError::store(backup))?;
+    let restored =
+        restore::perform_above(&fresh, before, name, known).map_err(BackupError::store(backup))?;
     directory::replace(&fresh, store).map_err(BackupError::io("write", store))?;
     Ok((inspection, restored))
 }

@@ -27,6 +27,16 @@ const REVISION_LEAP: u64 = 1_000_000_000;
 /// Turns the state in the directory of a store, which has no log yet, into the first member of a
 /// new generation of the cluster.
 pub(super) fn perform(store: &Path, before: ClusterIdentity, name: &str) -> io::Result<Restored> {
+    perform_above(store, before, name, Revision(0))
+}
+
+/// Like [`perform`], with a revision that is also far above `known`.
+pub(super) fn perform_above(
+    store: &Path,
+    before: ClusterIdentity,
+    name: &str,
+    known: Revision,
+) -> io::Result<Restored> {
     let after = before.successor();
     let db = StateDb::open_current(&store.join("state"))?;
     let log = LogStore::open(&store.join("log"))?;
@@ -44,7 +54,7 @@ pub(super) fn perform(store: &Path, before: ClusterIdentity, name: &str) -> io::
         let view = db.live();
         let previous = Header::load(&view)?;
         let mut header = previous;
-        header.revision = Revision(previous.revision.0 + REVISION_LEAP);
+        header.revision = Revision(previous.revision.max(known).0 + REVISION_LEAP);
         header.compact_revision = header.revision;
         let mut overlay = Overlay::new(&view);
         header.store(&mut overlay);
