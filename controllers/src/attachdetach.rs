@@ -9,7 +9,7 @@ mod attachment;
 mod events;
 mod users;
 
-use kontiki_api::Object;
+use kontiki_api::{Object, import::awaits_takeover};
 use kontiki_json::Value;
 
 use crate::{
@@ -133,6 +133,7 @@ fn matters(delta: &Delta<'_, k8s_openapi::api::core::v1::Node>) -> bool {
     };
     nodes::is_ready(old) != nodes::is_ready(new)
         || nodes::is_out_of_service(old) != nodes::is_out_of_service(new)
+        || awaits_takeover(old) != awaits_takeover(new)
         || volumes(old) != volumes(new)
 }
 

@@ -26,7 +26,7 @@ use k8s_openapi::{
     api::core::v1::{Node, PodCondition},
     apimachinery::pkg::apis::meta::v1::Time,
 };
-use kontiki_api::{Object, taints::is_unreachable};
+use kontiki_api::{Object, import::awaits_takeover, taints::is_unreachable};
 use kontiki_heartbeat::Fault;
 
 pub(crate) use self::eviction::TaintEvictionController;
@@ -157,6 +157,9 @@ pub(crate) fn plan(
     if node.is_deleting() {
         return Plan::nothing("it is being deleted");
     }
+    if awaits_takeover(node) {
+        return Plan::nothing("it has not been taken over from the old cluster");
+    }
     let mut plan = Plan::default();
     let liveness = liveness(options, cache, node, context);
     match liveness {
@@ -217,8 +220,8 @@ fn is_unhealthy(
     node: &Node,
     context: Context<'_>,
 ) -> bool {
-    conditions::readiness(node) != Some("True")
-        || liveness(options, cache, node, context) == NodeLiveness::Unreachable
+    let is_silent = || liveness(options, cache, node, context) == NodeLiveness::Unreachable;
+    conditions::readiness(node) != Some("True") || (!awaits_takeover(node) && is_silent())
 }
 
 /// Marks the pods of an unreachable node not ready, which removes them from endpoints.

@@ -9,7 +9,7 @@ use k8s_openapi::{
     api::core::v1::{Node, PodCondition},
     apimachinery::pkg::apis::meta::v1::Time,
 };
-use kontiki_api::Object;
+use kontiki_api::{Object, import::awaits_takeover};
 
 use crate::{
     Options,
@@ -200,7 +200,8 @@ fn delete_surplus(options: &Options, cache: &ClusterCache) -> Plan {
     if cache.pod_index.terminal().len() <= options.terminated_pod_gc_threshold {
         return Plan::default();
     }
-    let terminated = cache.pod_index.terminal().filter(|pod| !pod.is_deleting());
+    let is_held = |pod: &CachedPod| node_of(cache, pod).is_some_and(awaits_takeover);
+    let terminated = cache.pod_index.terminal().filter(|pod| !pod.is_deleting() && !is_held(pod));
     let mut by_age: BTreeMap<_, &CachedPod> = BTreeMap::new();
     for pod in terminated {
         let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use kontiki_access::authz::Attributes;
-use kontiki_api::{Status, user::UNAUTHENTICATED};
+use kontiki_api::{Status, import, user::UNAUTHENTICATED};
+use memchr::memmem;
 
 use super::{Flow, StageFuture};
 use crate::{
@@ -37,6 +38,7 @@ fn passes_at_once(state: &ServerState, context: &RequestContext) -> Result<bool,
     if !*state.ready.borrow() && matches!(context.source, Source::Network { .. }) {
         return Err(super::server_starting());
     }
+    refuse_old_kubelet(state, context)?;
     if info.path == kontiki_tunnel::PATH || state.extension_for(&info.path).is_some() {
         // Tunnels and extensions authorize requests themselves, but only of authenticated users.
         if context.user.in_group(UNAUTHENTICATED) {
@@ -47,6 +49,26 @@ fn passes_at_once(state: &ServerState, context: &RequestContext) -> Result<bool,
     let attributes = Attributes::from_request(&context.user, info);
     let is_allowed = || state.authorizer.allows_locally(&attributes, &*state.caches) == Some(true);
     Ok(context.audit.is_none() && (context.is_allowed || is_allowed()))
+}
+
+/// Refuses the kubelet of an imported node until the node is taken over. That kubelet keeps its pods
+/// running meanwhile, and the old cluster finds them as it left them if the user goes back.
+fn refuse_old_kubelet(state: &ServerState, context: &RequestContext) -> Result<(), Status> {
+    let Some(name) = context.user.node_name() else { return Ok(()) };
+    let Some(node) = state.caches.get("", "nodes", "", name) else { return Ok(()) };
+    // This runs for each request of each node, so a Node is parsed only if its text has the key.
+    let taint_key = import::AWAITING_TAINT;
+    let has_key = node.with_json(|json| memmem::find(json, taint_key.as_bytes()).is_some());
+    if !has_key || context.info.path == import::TAKEOVER_PATH {
+        return Ok(());
+    }
+    let node = node.value();
+    let mut taints = node["spec"]["taints"].as_array().into_iter().flatten();
+    if !taints.any(|taint| taint["key"] == taint_key) {
+        return Ok(());
+    }
+    let reason = "this node has not been taken over; run `kontiki import node` on it";
+    Err(Status::forbidden("", "nodes", name, reason))
 }
 
 async fn authorize(state: &ServerState, context: &RequestContext) -> Result<Flow, Status> {

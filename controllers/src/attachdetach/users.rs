@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use k8s_openapi::api::core::v1::Node;
-use kontiki_api::Object;
+use kontiki_api::{Object, import::awaits_takeover};
 
 use super::CsiVolume;
 use crate::{
@@ -62,6 +62,10 @@ pub(super) fn departure(
 ) -> Departure {
     let claim = volume.volume.claim_ref().map(|owner| owner.key()).unwrap_or_default();
     let elapsed = match cache.nodes.get(&Key::new("", node)) {
+        // The status of such a node is frozen, so it does not tell what is mounted.
+        Some(node) if awaits_takeover(node) && !nodes::is_out_of_service(node) => {
+            return Departure::Mounted(None);
+        }
         Some(node) if !is_in_use(node, &volume.unique_name()) => return Departure::Safe,
         Some(node) if nodes::is_out_of_service(node) => return Departure::Forced("out-of-service"),
         Some(node) if fencing::has_released(node, &claim) => return Departure::Forced("fenced"),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint, Toleration};
-use kontiki_api::{Object, taints, time::elapsed};
+use kontiki_api::{Object, import::awaits_takeover, taints, time::elapsed};
 use kontiki_heartbeat::Impairment;
 
 use super::early::{self, Decision};
@@ -65,6 +65,7 @@ impl Controller for TaintEvictionController {
                 let taints = |node: &Node| {
                     no_execute(node)
                         .chain(taints::unreachable(node))
+                        .filter(|_| !awaits_takeover(node))
                         .cloned()
                         .collect::<Vec<Taint>>()
                 };
@@ -124,6 +125,9 @@ pub(super) fn plan(
         return Plan::nothing("it is being deleted");
     }
     let Some(node) = node_of(cache, pod) else { return Plan::nothing("it has no node") };
+    if awaits_takeover(node) {
+        return Plan::nothing("its node has not been taken over from the old cluster");
+    }
     let mut plan = match remaining_toleration(cache, pod, node, context) {
         None => Plan::nothing("it tolerates its node's taints"),
         Some(remaining) if !remaining.is_zero() => {

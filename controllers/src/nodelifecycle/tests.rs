@@ -35,6 +35,20 @@ fn reporting_node_is_not_changed() {
 }
 
 #[test]
+fn imported_node_and_its_pods_are_left_alone_until_it_is_taken_over() {
+    let text = "
+        node n1 ready taints=kontiki.dev/awaiting-takeover:NoSchedule,maintenance:NoExecute@600
+        lease n1 renewed=600
+        pod web node=n1
+    ";
+    check(text, &expect!["because it has not been taken over from the old cluster"]);
+    testing::check(
+        &eviction::plan(None, &testing::cache(text), &key("web"), context()),
+        &expect!["because its node has not been taken over from the old cluster"],
+    );
+}
+
+#[test]
 fn unreachable_node_becomes_unknown_and_its_pods_not_ready() {
     check(
         "

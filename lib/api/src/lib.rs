@@ -39,6 +39,7 @@ pub mod fencing;
 pub mod field;
 pub mod fieldpath;
 pub mod generation;
+pub mod import;
 pub mod ingress;
 pub mod int_or_string;
 pub mod jsonpath;

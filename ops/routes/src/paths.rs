@@ -1,6 +1,6 @@
 //! The paths of the routes, for the table and for clients.
 
-pub use kontiki_api::{FEED_PATH, generation::PATH as GENERATION_PATH};
+pub use kontiki_api::{FEED_PATH, generation::PATH as GENERATION_PATH, import::TAKEOVER_PATH};
 pub use kontiki_grpc::BACKUPS_PATH;
 pub use kontiki_netproxy::announce::PATH as ANNOUNCEMENTS_PATH;
 

@@ -29,6 +29,8 @@ routes! {
         "gives a server the cluster's private keys",
     Renew             "POST"   Exact(RENEW_PATH)           NodeCertificate
         "renews the certificates of the node that asks",
+    Takeover          "*"      Exact(TAKEOVER_PATH)        NodeCertificate
+        "during an import: tells the node that asks its settings, takes it over, or hands it back",
     ListServers       "GET"    Exact(SERVERS_PATH)         AdministratorsAndNodes
         "lists the servers and the cluster's settings",
     ListMembers       "GET"    Exact(MEMBERS_PATH)         Administrators

@@ -54,7 +54,7 @@ fn users_who_are_no_administrators_reach_only_their_routes() {
             NODE,
             "system:nodes",
             Some(Certificate),
-            &[Renew, ListServers, Generation, Announce, Feed, UpgradeOrder],
+            &[Renew, Takeover, ListServers, Generation, Announce, Feed, UpgradeOrder],
         ),
         (NODE, "system:nodes", None, &[ListServers, Generation, Announce, Feed, UpgradeOrder]),
         (JOINER, "system:bootstrappers", Some(BootstrapToken), &[]),

@@ -18,11 +18,12 @@ const CALLERS: &[(&str, &str, &str)] = &[
 
 /// Each route with the callers that may use it, apart from administrators.
 const ROUTES: &[(&str, &str, &str)] = &[
-    // These three routes require a cluster-issued token or certificate, which impersonated callers
+    // These four routes require a cluster-issued token or certificate, which impersonated callers
     // lack.
     ("POST", "/kontiki/v1/join/agent", ""),
     ("POST", "/kontiki/v1/join/server", ""),
     ("POST", "/kontiki/v1/renew", ""),
+    ("POST", "/kontiki/v1/takeover", ""),
     ("GET", "/kontiki/v1/servers", "node"),
     ("POST", "/kontiki/v1/announcements", "node"),
     ("POST", "/kontiki/v1/feed", "node"),
