@@ -4,9 +4,10 @@
 //! so they are accepted by clients and nodes that know only the old one. The old one is trusted
 //! until it is retired.
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use jiff::Timestamp;
-use kontiki_base::{pki, pki::Authority, tls::Roots};
+use kontiki_base::{pki, pki::Authority, tls, tls::Roots};
+use rustls::pki_types::UnixTime;
 use serde::{Deserialize, Serialize};
 
 const CLUSTER: &str = "kontiki-cluster";
@@ -30,11 +31,55 @@ pub struct Root {
     /// Hashes of the retired predecessors.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     retired: Vec<String>,
+    /// The certificates above an imported CA. They are sent and published, but verify no client,
+    /// because a company's root has signed much else.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    issuers: String,
+    /// The separate CA of clients that k3s has. It is trusted for as long as this one is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    clients: Option<Box<Root>>,
 }
 
 impl Root {
     pub(super) fn new(certificate: String, key: String) -> Root {
-        Root { certificate, key, cross: String::new(), previous: None, retired: Vec::new() }
+        Root {
+            certificate,
+            key,
+            cross: String::new(),
+            previous: None,
+            retired: Vec::new(),
+            issuers: String::new(),
+            clients: None,
+        }
+    }
+
+    /// Takes over a CA of another cluster. The first certificate of its file is the one that signs.
+    pub fn imported(authority: &Authority) -> Result<Root> {
+        let (certificate, issuers) = split_chain(&authority.certificate_pem)?;
+        let root = Root { issuers, ..Root::new(certificate, authority.key_pem.clone()) };
+        let request = pki::CertificateRequest::client("probe", None);
+        let chain = tls::certificates(&root.authority().issue(&request)?.chain_pem)?;
+        let roots = root.roots().store()?;
+        tls::peer::verify_client(&chain, &roots, UnixTime::now()).context(
+            "the key does not belong to the first certificate, or that is not valid yet",
+        )?;
+        Ok(root)
+    }
+
+    /// Also trusts the clients of another CA.
+    pub fn with_clients(self, clients: Root) -> Root {
+        Root { clients: Some(Box::new(clients)), ..self }
+    }
+
+    /// Returns the separate CA of clients, if the cluster was imported with one and still trusts it.
+    pub fn client_authority(&self) -> Option<Authority> {
+        self.trusted().find_map(|root| Some(root.clients.as_ref()?.authority()))
+    }
+
+    /// Returns the certificates by which kubeconfigs and pods verify the servers. Some clients
+    /// accept no chain that ends below a self-signed root.
+    pub fn published(&self) -> String {
+        self.trusted().flat_map(|root| [root.certificate.as_str(), &root.issuers]).collect()
     }
 
     fn generate(name: &str) -> Result<Root> {
@@ -50,7 +95,7 @@ impl Root {
     /// Returns this CA as a signer, with the chain for the certificates that it issues. The chain
     /// ends with all trusted roots, because a join token pins one of them.
     pub fn signer(&self) -> Authority {
-        let certificate_pem = format!("{}{}", self.cross, self.roots().pem);
+        let certificate_pem = format!("{}{}", self.cross, self.published());
         Authority { certificate_pem, key_pem: self.key.clone() }
     }
 
@@ -61,7 +106,8 @@ impl Root {
 
     /// Returns the certificates of the trusted CAs, for verification.
     pub fn roots(&self) -> Roots {
-        Roots { pem: self.trusted().map(|root| root.certificate.as_str()).collect() }
+        let all = self.trusted().flat_map(|root| [root].into_iter().chain(root.clients.as_deref()));
+        Roots { pem: all.map(|root| root.certificate.as_str()).collect() }
     }
 
     /// Hashes of its predecessors that are not trusted any more.
@@ -73,7 +119,11 @@ impl Root {
         // Verifiers find issuers by name, so each CA gets a unique name.
         let name = format!("{name}-{}", self.retired.len() + 2);
         let (next, cross) = self.authority().successor(&name)?;
-        let previous = Root::new(self.certificate.clone(), self.key.clone());
+        let previous = Root {
+            issuers: std::mem::take(&mut self.issuers),
+            clients: self.clients.take(),
+            ..Root::new(self.certificate.clone(), self.key.clone())
+        };
         (self.certificate, self.key) = (next.certificate_pem, next.key_pem);
         let earlier = self.cross.split_inclusive(super::PEM_END).take(CROSS_SIGNED_MAX - 1);
         self.cross = [cross.as_str()].into_iter().chain(earlier).collect();
@@ -87,6 +137,16 @@ impl Root {
         }
         Ok(())
     }
+}
+
+/// Splits a file of certificates into the first one and the others, without any text between them.
+fn split_chain(pem: &str) -> Result<(String, String)> {
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    let end = super::PEM_END.trim_end();
+    let bodies = pem.split(BEGIN).skip(1).filter_map(|rest| Some(rest.split_once(end)?.0));
+    let mut certificates = bodies.map(|body| format!("{BEGIN}{}{end}\n", body.replace('\r', "")));
+    let first = certificates.next().context("it has no certificate")?;
+    Ok((first, certificates.collect()))
 }
 
 /// A service account key that verifies tokens but does not sign.
@@ -117,6 +177,9 @@ pub struct Secrets {
     pub service_account_key: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_service_account_key: Option<SecondKey>,
+    /// The PEMs of further keys that verified tokens in the cluster that this one was imported from.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    imported_service_account_keys: Vec<String>,
     /// Rises with each step of a rotation; 0 before the first.
     #[serde(default)]
     pub serial: u64,
@@ -134,6 +197,7 @@ impl Secrets {
             front_proxy,
             service_account_key: key,
             second_service_account_key: None,
+            imported_service_account_keys: Vec::new(),
             serial: 0,
             certificates_serial: 0,
         }
@@ -144,6 +208,33 @@ impl Secrets {
         let roots =
             [Root::generate(CLUSTER)?, Root::generate(STORE)?, Root::generate(FRONT_PROXY)?];
         Ok(Secrets::new(roots, pki::signing_request()?.1))
+    }
+
+    /// The secrets of an imported cluster. The store gets a new CA, so that the members and clients
+    /// of the old etcd cannot reach it.
+    pub fn imported(
+        cluster: Root,
+        front_proxy: Root,
+        signing_key: String,
+        verifying_keys: Vec<String>,
+        now: Timestamp,
+    ) -> Result<Secrets> {
+        let mut secrets = Secrets::new([cluster, Root::generate(STORE)?, front_proxy], signing_key);
+        secrets.imported_service_account_keys = verifying_keys;
+        // Only secrets with a serial are saved whole.
+        secrets.advance(now);
+        Ok(secrets)
+    }
+
+    /// The PEMs of the keys that verify service account tokens, but do not sign them.
+    pub fn verifying_keys(&self) -> Vec<&str> {
+        let second = self.second_service_account_key.iter().map(SecondKey::pem);
+        second.chain(self.imported_service_account_keys.iter().map(String::as_str)).collect()
+    }
+
+    /// Whether older keys of the cluster that this one was imported from still verify tokens.
+    pub fn has_imported_service_account_keys(&self) -> bool {
+        !self.imported_service_account_keys.is_empty()
     }
 
     /// The hash in new join tokens.
@@ -224,8 +315,11 @@ impl Secrets {
         }
     }
 
-    /// Stops accepting the previous service account key, if there is one.
+    /// Stops accepting the previous service account key and the imported ones, if there are any.
     pub fn retire_service_account_key(&mut self, now: Timestamp) {
+        if !std::mem::take(&mut self.imported_service_account_keys).is_empty() {
+            self.advance(now);
+        }
         if let Some(SecondKey::Previous { .. }) = self.second_service_account_key {
             self.second_service_account_key = None;
             self.advance(now);
@@ -235,9 +329,6 @@ impl Secrets {
 
 #[cfg(test)]
 mod tests {
-    use kontiki_base::tls;
-    use rustls::pki_types::UnixTime;
-
     use super::*;
 
     const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
@@ -272,6 +363,44 @@ mod tests {
             let verified = tls::peer::verify_client(&chain, &first, UnixTime::now());
             assert_eq!(verified.is_ok(), is_verified);
         }
+    }
+
+    fn accepts(secrets: &Secrets, authority: &Authority) -> bool {
+        let request = pki::CertificateRequest::client("jane", None);
+        let chain = tls::certificates(&authority.issue(&request).unwrap().chain_pem).unwrap();
+        let roots = secrets.cluster.roots().store().unwrap();
+        tls::peer::verify_client(&chain, &roots, UnixTime::now()).is_ok()
+    }
+
+    #[test]
+    fn imported_keys_are_trusted_without_their_issuers_and_until_they_are_retired() {
+        let company = Authority::generate("company").unwrap();
+        let (servers, signed) = company.successor("servers").unwrap();
+        let chain = format!("{signed}{}", company.certificate_pem);
+        let as_saved = format!("subject=servers\r\n{}", chain.trim_end().replace('\n', "\r\n"));
+        let servers = Authority { certificate_pem: as_saved, ..servers };
+        let clients = Authority::generate("clients").unwrap();
+        let cluster = Root::imported(&servers).unwrap();
+        let cluster = cluster.with_clients(Root::imported(&clients).unwrap());
+        let front_proxy = Root::generate(FRONT_PROXY).unwrap();
+        let older = vec!["older".to_owned()];
+        let mut secrets =
+            Secrets::imported(cluster, front_proxy, "key".into(), older, NOW).unwrap();
+
+        assert_eq!(secrets.cluster.published(), chain.replace('\r', ""));
+        assert!(accepts(&secrets, &secrets.cluster.signer()) && accepts(&secrets, &clients));
+        assert!(!accepts(&secrets, &company));
+        secrets.rotate_authorities(NOW).unwrap();
+        assert_eq!(secrets.cluster.client_authority(), Some(clients.clone()));
+        assert!(accepts(&secrets, &clients));
+        secrets.retire_authorities(NOW).unwrap();
+        assert!(!accepts(&secrets, &clients));
+        assert_eq!(secrets.verifying_keys(), ["older"]);
+        secrets.retire_service_account_key(NOW);
+        assert!(secrets.verifying_keys().is_empty());
+
+        let mismatched = Authority { key_pem: company.key_pem, ..clients };
+        assert!(Root::imported(&mismatched).is_err());
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::Result;
 use jiff::Timestamp;
-use kontiki_base::tasks::Tasks;
+use kontiki_base::{tasks::Tasks, tls::Roots};
 use kontiki_config::{Server, nth_address};
 use kontiki_pki::{Directory, Secrets, ServerIdentities, ServerNames, renewal};
 use parking_lot::Mutex;
@@ -113,7 +113,8 @@ impl Certificates {
             servers.insert(0, own);
         }
         let admin = self.identities.admin.identity();
-        let text = kontiki_kubeconfig::render(&servers, &secrets.cluster.roots(), &admin)?;
+        let roots = Roots { pem: secrets.cluster.published() };
+        let text = kontiki_kubeconfig::render(&servers, &roots, &admin)?;
         kontiki_files::write_private(&self.directory.join("admin.kubeconfig"), &text)
     }
 }

@@ -137,8 +137,20 @@ impl Endpoint {
     }
 
     async fn retire_service_account_key(&self, force: bool, now: Timestamp) -> Result<(), Status> {
-        let second = self.keys.current().await?.keyring.secrets.second_service_account_key.clone();
-        let Some(SecondKey::Previous { key, until }) = second else { return Ok(()) };
+        let secrets = self.keys.current().await?.keyring.secrets.clone();
+        if secrets.has_imported_service_account_keys() && !force {
+            return Err(Status::bad_request(
+                "this also retires the older keys that the cluster was imported with; replace the \
+                 tokens that they have signed, and give --force",
+            ));
+        }
+        let (key, until) = match secrets.second_service_account_key.clone() {
+            Some(SecondKey::Previous { key, until }) => (key, until),
+            _ if secrets.has_imported_service_account_keys() => {
+                return self.change(|secrets| secrets.retire_service_account_key(now)).await;
+            }
+            _ => return Ok(()),
+        };
         let signed = self.secrets_signed_by(&key).await.map_err(failed)?;
         let unused_from = until + TOKENS_REPLACED_AFTER;
         if now.as_second() < unused_from && !force {

@@ -181,8 +181,7 @@ impl ServerKeys {
 
     fn use_secrets(&self, secrets: &Secrets) -> Result<()> {
         if let Some(token_keys) = self.token_keys.get() {
-            let second = secrets.second_service_account_key.as_ref().map(|key| key.pem());
-            token_keys.replace(&secrets.service_account_key, second.as_slice())?;
+            token_keys.replace(&secrets.service_account_key, &secrets.verifying_keys())?;
         }
         let new = controller_keys(secrets);
         self.controller_keys.send_if_modified(|keys| std::mem::replace(keys, new.clone()) != new);
@@ -288,6 +287,6 @@ fn controller_keys(secrets: &Secrets) -> ClusterKeys {
     ClusterKeys {
         signer: Some(secrets.cluster.authority()),
         service_account_key: secrets.service_account_key.clone(),
-        root_ca: secrets.cluster.roots().pem,
+        root_ca: secrets.cluster.published(),
     }
 }
