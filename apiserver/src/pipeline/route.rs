@@ -6,6 +6,7 @@ use futures::FutureExt;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use kontiki_access::{authn::openid_metadata, serving::ExternalCertificate};
 use kontiki_api::{Status, cluster_version::Feature};
+use kontiki_base::tls::peer::PeerAddress;
 
 use super::{Flow, StageFuture};
 use crate::{
@@ -155,6 +156,9 @@ async fn serve_fixed_path(
         *request.headers_mut() = context.parts.headers.clone();
         if let Some(mark) = context.parts.extensions.get::<ExternalCertificate>() {
             request.extensions_mut().insert(*mark);
+        }
+        if let Some(peer) = context.parts.extensions.get::<PeerAddress>() {
+            request.extensions_mut().insert(*peer);
         }
         if let Some(credential) = super::authenticate::cluster_credential(state, context) {
             request.extensions_mut().insert(credential);

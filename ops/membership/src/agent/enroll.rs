@@ -1,18 +1,20 @@
 //! Joins an agent to its cluster: gets its certificates signed and keeps them in the data directory.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, path::Path};
 
 use anyhow::{Context, Result, bail, ensure};
+use http::Method;
 use jiff::Timestamp;
 use kontiki_base::{
     pki::signing_request,
     tls::{Credentials, Identity, Roots},
 };
+use kontiki_client::Client;
 use kontiki_command::node_certificate::REMEDY;
 use kontiki_config::{ClusterSettings, Common, own_addresses, present_addresses};
 use kontiki_kubeconfig::{API_PORT, with_port};
 use kontiki_pki::{Directory, token::Token};
-use kontiki_routes::paths::JOIN_AGENT_PATH;
+use kontiki_routes::paths::{JOIN_AGENT_PATH, RENEW_PATH};
 
 use super::rotation::{CA, Followed};
 use crate::join::{
@@ -94,7 +96,7 @@ pub async fn enroll(config: &Common, directory: &DataDirectory) -> Result<Node> 
         }
         None => {
             let host = config.join.as_deref().context(NEEDS_CLUSTER)?;
-            join(config, host, &pki).await?
+            join(config, host).await?
         }
     };
     let (client, serving) = pki.node()?.context("the node's certificates are gone")?;
@@ -163,7 +165,7 @@ pub(super) async fn join_again(
     tracing::warn!("{problem}: joining again with the token");
     let mut failures = Vec::new();
     for server in servers {
-        match join(config, &server, pki).await {
+        match join(config, &server).await {
             Ok(state) => return Ok(state),
             Err(error) => failures.push(format!("{error:#}")),
         }
@@ -188,7 +190,7 @@ fn servers_to_ask(saved: &[String], join: Option<&str>) -> Vec<String> {
     given.iter().chain(others).cloned().collect()
 }
 
-async fn join(config: &Common, host: &str, pki: &Directory) -> Result<State> {
+async fn join(config: &Common, host: &str) -> Result<State> {
     // Which address families the node needs depends on the cluster.
     let addresses = match &config.node_ip {
         Some(given) => given.addresses().to_vec(),
@@ -205,15 +207,50 @@ async fn join(config: &Common, host: &str, pki: &Directory) -> Result<State> {
         serving_request,
     };
     let reply: AgentReply = call::post(host, &token, JOIN_AGENT_PATH, &request).await?;
-    let roots = Roots { pem: reply.ca };
-    if !kontiki_pki::fingerprints(&roots)
+    if !kontiki_pki::fingerprints(&Roots { pem: reply.ca.clone() })
         .context("the cluster's CA")?
         .contains(&token.ca_fingerprint)
     {
         bail!("{host} has sent a CA certificate that does not match the token's hash");
     }
+    let state = save(&config.data_dir, &config.node_name, reply, client_key, serving_key)?;
+    tracing::info!("joined the cluster of {host} as node {}", config.node_name);
+    Ok(state)
+}
+
+/// Prepares the data directory of an agent for a node that a `client` is already authenticated as.
+/// An imported node does so with the certificate of its old kubelet, and needs no token.
+pub async fn with_certificate(
+    client: &Client,
+    directory: &DataDirectory,
+    node_name: &str,
+    addresses: Vec<IpAddr>,
+) -> Result<()> {
+    let (client_request, client_key) = signing_request()?;
+    let (serving_request, serving_key) = signing_request()?;
+    let request = AgentRequest {
+        node_name: node_name.to_owned(),
+        node_secret: None,
+        addresses,
+        client_request,
+        serving_request,
+    };
+    let body = ("application/json", serde_json::to_vec(&request)?);
+    let answer = client.call(Method::POST, RENEW_PATH, Some(body)).await?;
+    let reply = serde_json::from_slice(&answer.body).context("the node's certificates")?;
+    save(&directory.path, node_name, reply, client_key, serving_key).map(drop)
+}
+
+fn save(
+    data_dir: &Path,
+    node_name: &str,
+    reply: AgentReply,
+    client_key: String,
+    serving_key: String,
+) -> Result<State> {
+    let pki = &Directory::new(data_dir);
     kontiki_files::create_private_directory(&pki.file(""))?;
-    kontiki_files::write_private(&pki.file(CA), &roots.pem)?;
+    kontiki_files::write_private(&pki.file(CA), &reply.ca)?;
     let pair = |chain_pem, key_pem| Identity { chain_pem, key_pem };
     let client = pair(reply.client_chain, client_key);
     pki.save_node(&client, &pair(reply.serving_chain, serving_key))?;
@@ -221,12 +258,11 @@ async fn join(config: &Common, host: &str, pki: &Directory) -> Result<State> {
     Followed { ca_serial, certificates_serial, ..Followed::load(pki)? }.save(pki)?;
     let state = State {
         origin: Origin::Agent,
-        node_name: config.node_name.clone(),
+        node_name: node_name.to_owned(),
         cluster: reply.cluster,
         servers: reply.servers,
     };
-    state.save(&config.data_dir)?;
-    tracing::info!("joined the cluster of {host} as node {}", config.node_name);
+    state.save(data_dir)?;
     Ok(state)
 }
 

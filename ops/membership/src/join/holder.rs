@@ -13,7 +13,7 @@ use kontiki_client::{Client, Error, ObjectKey, Patch};
 use kontiki_json::json;
 
 /// The annotation of a Node with the hash of its machine's secret.
-pub(crate) const ANNOTATION: &str = "kontiki.dev/name-holder";
+pub const ANNOTATION: &str = "kontiki.dev/name-holder";
 /// The value of [`ANNOTATION`] while any machine may take the name.
 pub(crate) const RELEASED: &str = "released";
 /// The secret's file. It is outside `pki`, so that it survives when that directory is removed for a

@@ -15,6 +15,9 @@ pub(super) struct Reserved<'a> {
     pub(super) own: &'a ServerNames,
     pub(super) members: &'a [Member],
     pub(super) services: &'a [IpNet],
+    /// The address from which the node asks. It may be in a range of Services, as kubeadm's default
+    /// of 10.96.0.0/12 covers many networks of hosts. No answer would reach a Service's address.
+    pub(super) source: Option<IpAddr>,
 }
 
 impl Reserved<'_> {
@@ -54,9 +57,10 @@ impl Reserved<'_> {
             let own = member.witness_address().unwrap_or(&member.api_address);
             own.parse::<SocketAddr>().is_ok_and(|api| api.ip() == address)
         };
+        let is_source = self.source.map(|source| source.to_canonical()) == Some(address);
         if address.is_loopback() {
             None
-        } else if self.services.iter().any(|range| range.contains(&address)) {
+        } else if !is_source && self.services.iter().any(|range| range.contains(&address)) {
             Some("Service")
         } else {
             let is_taken =
@@ -92,7 +96,8 @@ mod tests {
             voter: true,
         }];
         let services = ["10.43.0.0/16".parse().unwrap()];
-        let reserved = Reserved { own: &own, members: &members, services: &services };
+        let source = Some("::ffff:10.43.7.7".parse().unwrap());
+        let reserved = Reserved { own: &own, members: &members, services: &services, source };
         for (name, address, refusal) in [
             ("kubernetes-worker-1", "10.0.0.9", None),
             ("w1", "127.0.0.1", None),
@@ -104,6 +109,7 @@ mod tests {
             ("w1", "fd99::1", Some("a server")),
             ("w1", "::ffff:10.0.0.100", Some("a server")),
             ("w1", "10.43.0.1", Some("a Service")),
+            ("w1", "10.43.7.7", None),
         ] {
             let found = reserved.check(name, &[address.parse().unwrap()]).err();
             assert_eq!(found.is_some(), refusal.is_some(), "{name} {address}");

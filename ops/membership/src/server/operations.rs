@@ -3,14 +3,14 @@
 mod join;
 mod members;
 
-use std::{path::PathBuf, sync::Arc};
+use std::{net::IpAddr, path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
 use http::{Request, Response};
 use kontiki_api::{Status, user::UserInfo};
 use kontiki_apiserver::Body;
-use kontiki_base::query::Query;
+use kontiki_base::{query::Query, tls::peer::PeerAddress};
 use kontiki_client::Client;
 use kontiki_config::{CLUSTER_ATTACHMENT, ClusterSettings};
 use kontiki_pki::ServerNames;
@@ -48,18 +48,19 @@ impl Handler for Operations {
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let member_path = request.uri().path().strip_prefix(MEMBERS_PATH).unwrap_or_default();
         let member_path = member_path.trim_start_matches('/');
+        let source = source_address(request);
         match route {
             Route::JoinAgent | Route::Renew if self.cluster.store_only => {
                 Err(Status::bad_request("this cluster is a store only: it has no workers"))
             }
-            Route::JoinAgent => json(&self.join_agent(&decode(request)?).await?),
+            Route::JoinAgent => json(&self.join_agent(&decode(request)?, source).await?),
             Route::JoinServer => json(&self.join_server(&decode(request)?).await?),
             Route::Renew => {
                 let request: AgentRequest = decode(request)?;
                 if calling_node(user)? != request.node_name {
                     return Err(forbidden(user, "a node renews its own certificates only"));
                 }
-                json(&self.sign(&request).await?)
+                json(&self.sign(&request, source).await?)
             }
             Route::ListServers => json(&self.server_list().await),
             Route::ListMembers => json(&self.member_list()),
@@ -137,6 +138,11 @@ impl Operations {
             hash: format!("{hash:016x}"),
         })
     }
+}
+
+/// Returns the address that a request has come from.
+pub fn source_address(request: &Request<Bytes>) -> Option<IpAddr> {
+    request.extensions().get::<PeerAddress>().map(|peer| peer.0.ip())
 }
 
 /// `host:port` of the API servers of all members.

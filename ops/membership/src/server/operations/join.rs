@@ -1,5 +1,7 @@
 //! The endpoints that let agents and servers join, and that renew the certificates of nodes.
 
+use std::net::IpAddr;
+
 use k8s_openapi::api::core::v1::Node;
 use kontiki_api::Status;
 use kontiki_pki::{node_requests, restored_tokens};
@@ -14,11 +16,15 @@ use crate::{
 };
 
 impl Operations {
-    pub(super) async fn join_agent(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
+    pub(super) async fn join_agent(
+        &self,
+        request: &AgentRequest,
+        source: Option<IpAddr>,
+    ) -> Result<AgentReply, Status> {
         tracing::info!("agent {:?} joins", request.node_name);
         self.check_tokens()?;
         // Signing comes first, so that a reserved name is rejected with the right reason.
-        let mut reply = self.sign(request).await?;
+        let mut reply = self.sign(request, source).await?;
         let Some(api) = &self.api else { return Ok(reply) };
         let name = &request.node_name;
         let node = api.find::<Node>("", name).await;
@@ -38,13 +44,27 @@ impl Operations {
         Ok(reply)
     }
 
-    /// Signs a node's certificates.
-    pub async fn sign(&self, request: &AgentRequest) -> Result<AgentReply, Status> {
-        let name = &request.node_name;
-        let members = self.store.members();
+    /// Fails with the reason if an agent that asks from `source` may not have this name or one of
+    /// these addresses.
+    pub fn check_agent(
+        &self,
+        name: &str,
+        addresses: &[IpAddr],
+        source: Option<IpAddr>,
+    ) -> Result<(), String> {
+        let members = &self.store.members();
         let services = &self.cluster.service_cidr;
-        let reserved = Reserved { own: &self.names, members: &members, services };
-        reserved.check(name, &request.addresses).map_err(Status::bad_request)?;
+        Reserved { own: &self.names, members, services, source }.check(name, addresses)
+    }
+
+    /// Signs a node's certificates.
+    pub(super) async fn sign(
+        &self,
+        request: &AgentRequest,
+        source: Option<IpAddr>,
+    ) -> Result<AgentReply, Status> {
+        let name = &request.node_name;
+        self.check_agent(name, &request.addresses, source).map_err(Status::bad_request)?;
         let secrets = self.keys.secrets().await;
         let authority = secrets.cluster.signer();
         let (client, serving) = node_requests(name, &request.addresses);
@@ -56,7 +76,7 @@ impl Operations {
             serial: secrets.serial,
             client_chain: sign(&request.client_request, &client)?,
             serving_chain: sign(&request.serving_request, &serving)?,
-            servers: servers(&members),
+            servers: servers(&self.store.members()),
             cluster: self.cluster.clone(),
         })
     }
