@@ -29,7 +29,7 @@ use kontiki_command::{block_on, output::Output};
 use kontiki_config::fstab;
 use kontiki_kubelet::volumes::plugin_folder;
 
-use self::layout::Layout;
+use self::{data::Scope, layout::Layout};
 use crate::{linked_settings, listing::names};
 
 #[derive(Args, Debug)]
@@ -76,27 +76,7 @@ async fn reset(arguments: Arguments) -> Result<()> {
     if !arguments.yes {
         confirm(&layout)?;
     }
-    kontiki_bundle::select(&layout.data_dir, kontiki_bundle::Origin::Bundle);
-    // Without root, only a server without a worker can have run.
-    if rustix::process::geteuid().is_root() {
-        copies::end_held_pods(&layout)?;
-        if let Err(error) = containers::remove(&layout).await {
-            // A disk may first fail at the writes with which a pod ends.
-            if !copies::end_held_pods(&layout)? {
-                return Err(error);
-            }
-            containers::remove(&layout).await?;
-        }
-        copies::drop_disks(&layout)?;
-        network::remove(&layout).await?;
-        cni::remove(&layout)?;
-    }
-    if let Some(note) = name::release(&layout).await {
-        Output.note(&note);
-    }
-    for note in data::remove(&layout).await? {
-        Output.note(&note);
-    }
+    remove(&layout, Scope::Everything).await?;
     if !has_data {
         return Output.line(&format!(
             "found no data in {}; if this host has some, mount its disk or give --data-dir",
@@ -106,6 +86,41 @@ async fn reset(arguments: Arguments) -> Result<()> {
     Output.line("this host is reset")
 }
 
+/// Resets a host that goes back to the cluster that it was imported from. The data of local volumes
+/// is kept, and so are the logs of pods, which the old cluster has written to too.
+pub async fn for_the_old_cluster(data_dir: &Path) -> Result<()> {
+    let layout = Layout::find(None, Some(data_dir.to_owned()))?;
+    checks::no_missing_disk(&layout)?;
+    let _lock = checks::stopped(&layout)?;
+    plugin_folder::check_unmountable(&layout.kubelet(), Path::new(data::KUBELET_LINK))?;
+    remove(&layout, Scope::WithoutVolumesAndLogs).await
+}
+
+async fn remove(layout: &Layout, scope: Scope) -> Result<()> {
+    kontiki_bundle::select(&layout.data_dir, kontiki_bundle::Origin::Bundle);
+    // Without root, only a server without a worker can have run.
+    if rustix::process::geteuid().is_root() {
+        copies::end_held_pods(layout)?;
+        if let Err(error) = containers::remove(layout).await {
+            // A disk may first fail at the writes with which a pod ends.
+            if !copies::end_held_pods(layout)? {
+                return Err(error);
+            }
+            containers::remove(layout).await?;
+        }
+        copies::drop_disks(layout)?;
+        network::remove(layout).await?;
+        cni::remove(layout)?;
+    }
+    if let Some(note) = name::release(layout).await {
+        Output.note(&note);
+    }
+    for note in data::remove(layout, scope).await? {
+        Output.note(&note);
+    }
+    Ok(())
+}
+
 fn confirm(layout: &Layout) -> Result<()> {
     let state =
         if layout.is_server() { ", with this server's copy of the cluster's state" } else { "" };
@@ -113,6 +128,11 @@ fn confirm(layout: &Layout) -> Result<()> {
         "This ends all pods of this host, removes their network, and deletes the data in {}{state}.",
         layout.data_dir.display()
     ));
+    ask_to_go_on()
+}
+
+/// Fails unless the user agrees at the terminal.
+pub fn ask_to_go_on() -> Result<()> {
     ensure!(stdin().is_terminal(), "nothing was changed; run this again with --yes");
     Output.note("Go on? [y/N]");
     let mut answer = String::new();

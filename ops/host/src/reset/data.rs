@@ -52,8 +52,15 @@ const CONTAINER_LOGS: &str = "/var/log/containers";
 pub(super) const KUBELET_LINK: &str = "/var/lib/kubelet";
 const LOGIND_SETTINGS: &str = "/run/systemd/logind.conf.d/zz-kontiki.conf";
 
+/// What a reset deletes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Everything,
+    WithoutVolumesAndLogs,
+}
+
 /// Unmounts volumes and deletes runtime state, logs and data. Returns notes about what was kept.
-pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
+pub(super) async fn remove(layout: &Layout, scope: Scope) -> Result<Vec<String>> {
     let keepers = handover::directory(&layout.data_dir);
     handover::kill_keepers(&keepers);
     remove_runtime_state(&keepers)?;
@@ -77,14 +84,21 @@ pub(super) async fn remove(layout: &Layout) -> Result<Vec<String>> {
     }
     copies::remove(layout)?;
     if layout.is_worker() {
-        remove_logs(layout)?;
+        if scope == Scope::Everything {
+            remove_logs(layout)?;
+        }
         restore_logind().await?;
     }
     if is_plugin_root_link(&layout.kubelet(), Path::new(KUBELET_LINK)) {
         kontiki_files::remove_if_exists(Path::new(KUBELET_LINK))?;
     }
     kontiki_upgrade::remove_kept_binaries(&layout.data_dir)?;
-    let mut notes = empty_data_directory(&directory, layout.is_worker(), &mounts(&directory)?)?;
+    let has_volumes = !images.is_empty() || !layout.copies().is_empty();
+    let spared = (scope != Scope::Everything && has_volumes)
+        .then(|| directory.join("kubelet/local-volumes"));
+    let mounted = mounts(&directory)?;
+    let mut notes =
+        empty_data_directory(&directory, layout.is_worker(), &mounted, spared.as_deref())?;
     notes.extend(mounts(Path::new("/"))?.iter().filter(|mount| is_local_volume(mount)).map(
         |mount| format!("Kept the mount {}, a volume in another data folder.", mount.display()),
     ));
@@ -220,6 +234,7 @@ fn empty_data_directory(
     directory: &Path,
     is_worker: bool,
     mounts: &[PathBuf],
+    spared: Option<&Path>,
 ) -> Result<Vec<String>> {
     let is_disk = |mount: &&PathBuf| DISKS.iter().any(|disk| directory.join(disk) == **mount);
     let (disks, other_mounts): (Vec<&PathBuf>, Vec<&PathBuf>) = mounts.iter().partition(is_disk);
@@ -235,7 +250,8 @@ fn empty_data_directory(
     for name in &ours {
         search.visit(name);
     }
-    let foreign::Search { foreign, links, .. } = search;
+    let foreign::Search { mut foreign, links, .. } = search;
+    foreign.extend(spared.map(Path::to_owned));
     let kept = [mounts, &foreign].concat();
     let mut notes = Vec::new();
     for link in links {
@@ -248,7 +264,8 @@ fn empty_data_directory(
         ours.retain(|name| name != "lock");
     }
     for path in ours.iter().map(|name| directory.join(name)) {
-        for disk in disks.iter().filter(|disk| disk.starts_with(&path)) {
+        let is_emptied = |disk: &Path| disk.starts_with(&path) && Some(disk) != spared;
+        for disk in disks.iter().filter(|disk| is_emptied(disk)) {
             let entries = names(disk).into_iter().filter(|name| name != "lost+found");
             entries.map(|name| disk.join(name)).try_for_each(|entry| delete(&entry, &kept))?;
         }
@@ -297,6 +314,23 @@ mod tests {
     use super::*;
 
     #[test]
+    fn spared_volumes_stay_also_on_a_disk_of_their_own() {
+        for is_disk in [false, true] {
+            let root = tempfile::tempdir().unwrap();
+            let volumes = root.path().join("kubelet/local-volumes");
+            fs::create_dir_all(&volumes).unwrap();
+            let image = volumes.join("pvc-11111111-2222-3333-4444-555555555555.img");
+            let state = root.path().join("cluster.json");
+            for file in [&image, &state] {
+                fs::write(file, "").unwrap();
+            }
+            let mounts = Vec::from_iter(is_disk.then(|| volumes.clone()));
+            empty_data_directory(root.path(), true, &mounts, Some(&volumes)).unwrap();
+            assert!(image.exists() && !state.exists(), "on a disk: {is_disk}");
+        }
+    }
+
+    #[test]
     fn foreign_mounts_links_and_files_are_kept_and_disks_emptied() {
         let root = tempfile::tempdir().unwrap();
         let data = root.path().join("data");
@@ -317,7 +351,7 @@ mod tests {
         }
         std::os::unix::fs::symlink("../elsewhere", data.join("manifests")).unwrap();
         let mounts = ["kubelet/seccomp", "store"].map(|mount| data.join(mount));
-        let notes = empty_data_directory(&data, true, &mounts).unwrap();
+        let notes = empty_data_directory(&data, true, &mounts, None).unwrap();
         assert_eq!(files.map(|(file, _)| (file, root.path().join(file).exists())), files);
         assert_eq!(names(&data), ["backup.tar", "kubelet", "lock", "store"]);
         assert_eq!(notes.len(), 3, "{notes:?}");
@@ -375,7 +409,7 @@ mod tests {
                 fs::write(file, "").unwrap();
             }
             let mounts = Vec::from_iter(disks.iter().map(path));
-            let notes = empty_data_directory(root.path(), true, &mounts).unwrap();
+            let notes = empty_data_directory(root.path(), true, &mounts, None).unwrap();
             let left = own.into_iter().chain(foreign).filter(|file| path(file).exists());
             assert_eq!(Vec::from_iter(left), foreign);
             assert_eq!(notes.len(), foreign.len(), "{notes:?}");
@@ -410,7 +444,7 @@ mod tests {
             Ok(table.iter().filter(|mount| mount.starts_with(path)).cloned().collect())
         };
         assert_eq!(own_mounts(&data, "local-volumes", below).unwrap(), table[..1]);
-        let notes = empty_data_directory(&data, true, &[]).unwrap();
+        let notes = empty_data_directory(&data, true, &[], None).unwrap();
         assert!(notes[0].starts_with("Kept ../../disk, to which"), "{notes:?}");
     }
 
@@ -442,7 +476,7 @@ mod tests {
             fs::create_dir_all(root.path().join(file).parent().unwrap()).unwrap();
             fs::write(root.path().join(file), text).unwrap();
         }
-        let notes = empty_data_directory(root.path(), true, &[]).unwrap();
+        let notes = empty_data_directory(root.path(), true, &[], None).unwrap();
         assert!(own.iter().all(|(file, _)| !root.path().join(file).exists()));
         assert!(foreign.iter().all(|(file, _)| root.path().join(file).exists()));
         let named = foreign.map(|(file, _)| format!("Kept {}.", root.path().join(file).display()));
@@ -450,7 +484,7 @@ mod tests {
 
         // A server without a worker runs no static pods.
         fs::write(root.path().join("manifests/pod.yaml"), POD).unwrap();
-        empty_data_directory(root.path(), false, &[]).unwrap();
+        empty_data_directory(root.path(), false, &[], None).unwrap();
         assert!(root.path().join("manifests/pod.yaml").exists());
     }
 }
