@@ -1,8 +1,9 @@
-//! Volume snapshots, backups, restores and moves of a PostgreSQL that is being written to.
+//! Adoption, volume snapshots, backups, restores and moves of a PostgreSQL that is being written to.
 //!
 //! The test in this file runs before every merge. The tests in the modules need an optimised
 //! binary, and `cargo xtask ci --full` runs them.
 
+mod adoption;
 mod backups;
 mod faults;
 mod moves;
@@ -14,8 +15,8 @@ use kontiki_lab::cluster::product;
 
 #[test]
 fn small_database_is_copied_restored_and_moved() -> Result<()> {
-    with_database(1, 1, |database| {
-        let stage = database.stage;
+    Stage::start(&product()?, 1, Disks::Own)?.run(|stage| {
+        let database = &adoption::adopted_database(stage)?;
         stage.refuses("get --raw /api/v1/nodes/w1/proxy/kontiki/volume-data", "only servers")?;
         stage.define_snapshots()?;
         snapshots::snapshot_opens(database)?;

@@ -4,7 +4,7 @@
 use kontiki_api::{
     Status,
     cluster_version::Feature,
-    local_volumes::{MOVE, SOURCE},
+    local_volumes::{ADOPTED_FROM, MOVE, SOURCE},
     meta::annotation,
 };
 
@@ -20,14 +20,19 @@ impl Plugin for VolumeGate {
         attributes: &Attributes<'_>,
     ) -> Result<(), Status> {
         let row = &attributes.resource.row;
-        let is_asked = row.resource == "persistentvolumes"
+        let writes_volume = row.resource == "persistentvolumes"
             && row.group.is_empty()
-            && attributes.operation != Operation::Delete
-            && [MOVE, SOURCE].into_iter().any(|key| {
-                annotation(attributes.object, key).is_some()
-                    && attributes.old.is_none_or(|old| annotation(old, key).is_none())
-            });
-        if !is_asked {
+            && attributes.operation != Operation::Delete;
+        let is_added = |key: &str| {
+            writes_volume
+                && annotation(attributes.object, key).is_some()
+                && attributes.old.is_none_or(|old| annotation(old, key).is_none())
+        };
+        if is_added(ADOPTED_FROM) {
+            let what = "after `kontiki upgrade`, volumes can be adopted";
+            cluster.storage.require(Feature::AdoptedVolumes, what).await?;
+        }
+        if !is_added(MOVE) && !is_added(SOURCE) {
             return Ok(());
         }
         let what = "after `kontiki upgrade`, moves and restores of volumes can be used";

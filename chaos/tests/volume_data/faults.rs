@@ -1,13 +1,15 @@
-//! Faults in the middle of backups, restores and moves. After each, the command is run again.
+//! Faults in the middle of backups, restores, moves and adoptions. After each, the command is run
+//! again.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use kontiki_chaos::volume_data::{Database, Stage, text};
-use kontiki_lab::{Daemon, Signal};
+use kontiki_chaos::volume_data::{Database, Disks, Stage, text};
+use kontiki_lab::{Daemon, Signal, cluster::product};
 use kontiki_testkit::Wait;
 
 use super::{
+    adoption,
     backups::{self, Backup},
     moves, only_image_remains, with_database,
 };
@@ -108,6 +110,48 @@ fn a_move_is_cancelled_after_its_pod_was_stopped() -> Result<()> {
         })?;
         moves::has_arrived(database, &source)
     })
+}
+
+#[test]
+fn faults_during_adoptions_lose_no_row() -> Result<()> {
+    let faults = [
+        ("cancelled", None),
+        ("killed", Some(Fault::Kill("w1"))),
+        ("powerless", Some(Fault::PowerOff("w1"))),
+        ("leaderless", Some(Fault::Kill(LEADER))),
+    ];
+    Stage::start(&product()?, 1, Disks::Own)?.run(|stage| {
+        for (namespace, fault) in faults {
+            let database = adoption::database_in_folder(stage, namespace, "local", MEBIBYTES)?;
+            interrupt_adoption(&database, fault).context(namespace)?;
+        }
+        Ok(())
+    })
+}
+
+/// Injects a fault while the node copies the folder. Without one, the adoption is cancelled while
+/// the pod stops.
+fn interrupt_adoption(database: &Database<'_>, fault: Option<Fault<'_>>) -> Result<()> {
+    let stage = database.stage;
+    let line = format!("volume adopt data-db-0 -n {}", database.namespace);
+    let is_copying = || Ok(stage.files("w1")?.iter().any(|file| file.starts_with("tmp/")));
+    let is_stopping = || Ok(database.get("pod db-0")?["metadata"]["deletionTimestamp"].is_string());
+    database.under_writes(|| {
+        if let Some(fault) = fault {
+            interrupt(database, &line, fault, is_copying)?;
+        } else {
+            let evicted = pod_uid(database)?;
+            database.shell("touch /tmp/linger")?;
+            start_until(stage, &line, is_stopping)?;
+            stage.kontiki(&format!("{line} --cancel"))?;
+            await_replacement(database, &evicted)?;
+            database.await_commits()?;
+        }
+        stage.kontiki(&line)
+    })?;
+    database.verify(database.acknowledged())?;
+    database.delete()?;
+    stage.until("no file is left", || stage.files("w1").is_ok_and(|files| files.is_empty()))
 }
 
 fn pod_uid(database: &Database<'_>) -> Result<String> {

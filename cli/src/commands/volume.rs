@@ -10,6 +10,8 @@ use kontiki_volumes::command;
 
 #[derive(Subcommand, Debug)]
 pub(super) enum Verb {
+    /// Make a claim's folder on a node a local volume, and restart its pods
+    Adopt(command::Adopt),
     /// List Kontiki's volumes, with their nodes and the age of their backups
     List(command::List),
     /// Move the volume of a claim to another node, with its pods
@@ -24,6 +26,7 @@ pub(super) enum Verb {
 
 pub(super) fn run(verb: Verb) -> Result<ExitCode> {
     match verb {
+        Verb::Adopt(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
         Verb::List(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
         Verb::Move(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),
         Verb::Promote(arguments) => block_on(arguments.run()).map(|()| ExitCode::SUCCESS),

@@ -1,6 +1,7 @@
 //! `kontiki volume move` and `kontiki volume list`. The leader does the moving, so the command can
 //! be interrupted.
 
+mod adopt;
 mod copies;
 mod move_copies;
 mod promote;
@@ -20,7 +21,7 @@ use kontiki_json::json;
 use kontiki_replication::{Copies, Move as CopyMove, Unpaired};
 use kontiki_transfer::state::{self, Activity, LAST_BACKUP, MOVE, PROGRESS, Phase, SOURCE, Saved};
 
-pub use self::{promote::Promote, replicate::Replicate};
+pub use self::{adopt::Adopt, promote::Promote, replicate::Replicate};
 use crate::{
     objects::{self, annotation, node_of, stored},
     progress,

@@ -1,12 +1,13 @@
-//! Fills new volumes with data from another volume, a volume snapshot or a backup.
+//! Fills volumes with data from another volume, a volume snapshot, a backup or a folder.
 
+mod folder;
 mod provision;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kontiki_api::{
     Object,
@@ -148,6 +149,9 @@ impl Filler {
         let Some(volume) = self.current(planned).await? else { return Ok(()) };
         let source: Source = serde_json::from_str(awaited(&volume).unwrap_or_default())
             .with_context(|| format!("the annotation {SOURCE} is invalid"))?;
+        if matches!(source, Source::Folder(_)) {
+            return Box::pin(self.adopt(&volume)).await;
+        }
         let activity = if matches!(source, Source::Volume(_)) { "clone" } else { "restore" };
         let publisher = Publisher::new(&self.cx, volume.name(), activity);
         let copied = Box::pin(self.copy(&volume, source, &|done| publisher.report(done))).await;
@@ -215,6 +219,7 @@ impl Filler {
                 }
                 return Ok(lost);
             }
+            Source::Folder(_) => bail!("only the volume's own node can copy a folder"),
             Source::Snapshot { node, name } => (node, File::Snapshot(name)),
             Source::Volume(name) => {
                 let original = self.claims.volume(&name);

@@ -1,6 +1,7 @@
 //! Manages the data of local volumes. The [`Leader`] takes volume snapshots, fills new volumes and
 //! moves volumes, in sessions with the kubelets of their [`nodes`].
 
+pub mod adoption;
 mod claims;
 pub mod command;
 mod context;

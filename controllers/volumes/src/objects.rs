@@ -76,6 +76,16 @@ pub fn image_size(volume: &PersistentVolume) -> u64 {
     u64::try_from(capacity.units()).unwrap_or(0).next_multiple_of(BLOCK)
 }
 
+/// Raises a volume's capacity to the length of its image, if that is larger.
+pub fn raise_capacity(volume: &mut PersistentVolume, size: u64) -> Result<()> {
+    if size > image_size(volume) {
+        let text = Quantity::from_bytes(i64::try_from(size)?).to_string();
+        let capacity = volume.spec.get_or_insert_default().capacity.get_or_insert_default();
+        capacity.entry("storage".to_owned()).or_default().0 = text;
+    }
+    Ok(())
+}
+
 /// Builds the PersistentVolume for a claim. Its annotation makes pods wait until it is filled from
 /// `source`.
 pub fn new_volume(

@@ -24,6 +24,11 @@ impl Write {
         Write { method: Method::POST, path, body: object.to_value() }
     }
 
+    pub(crate) fn replace<T: Object>(object: &T) -> Write {
+        let path = path::<T>(Some(object.namespace()), object.name(), "");
+        Write { method: Method::PUT, path, body: object.to_value() }
+    }
+
     pub(crate) fn patch<T: Object>(object: &T, mut body: Value) -> Write {
         body["metadata"]["uid"] = json!(object.uid());
         body["metadata"]["resourceVersion"] = json!(object.metadata().resource_version);

@@ -13,6 +13,7 @@
 //! For volumes that the kubelet creates, [`plan`] decides the next steps and [`sync`] executes them
 //! with [`image`]. Servers request copies of images in a [`session`].
 
+mod adoption;
 mod backup;
 mod copy;
 mod disk;

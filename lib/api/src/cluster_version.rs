@@ -56,6 +56,7 @@ features! {
     DnsService            6 "the Service `kube-dns`",
     KubeletFolder         6 "new nodes mount `/var/lib/kubelet`",
     ReplicatedVolumes     6 "replicated volumes",
+    AdoptedVolumes        6 "`kontiki volume adopt`",
 }
 
 /// The version that this release announces.

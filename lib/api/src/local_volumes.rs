@@ -38,6 +38,9 @@ pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 
 /// The annotation that says where the data of a PersistentVolume comes from, until it has arrived.
 pub const SOURCE: &str = "kontiki.dev/volume-source";
+/// The annotation of a PersistentVolume that is made from a folder of a node. It says where that
+/// folder is, and what the volume was before.
+pub const ADOPTED_FROM: &str = "kontiki.dev/adopted-from";
 /// The annotation with the state of a PersistentVolume's move to another node.
 pub const MOVE: &str = "kontiki.dev/volume-move";
 /// The annotations of a pod with the commands to run before and after a backup, as JSON arrays.

@@ -51,6 +51,11 @@ pub enum Task {
     Unseal {
         volume: String,
     },
+    /// Creates the image of an adopted volume from its former folder, once no pod uses that. The
+    /// image may be larger than the volume's capacity. Never replaces an existing image.
+    Adopt {
+        volume: String,
+    },
     Backup {
         volume: String,
         key: Key,

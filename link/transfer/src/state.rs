@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use jiff::Timestamp;
 pub use kontiki_api::local_volumes::{
-    AFTER_BACKUP, BEFORE_BACKUP, HOOK_CONTAINER, HOOKS, MOVE, SOURCE,
+    ADOPTED_FROM, AFTER_BACKUP, BEFORE_BACKUP, HOOK_CONTAINER, HOOKS, MOVE, SOURCE,
 };
 use kontiki_api::replicated_volumes::REPLICATE;
 use serde::{Deserialize, Serialize};
@@ -51,6 +51,22 @@ pub enum Source {
         name: String,
     },
     Backup(Saved),
+    /// The [`Folder`] in the annotation [`ADOPTED_FROM`], from cluster version 6. The number is the
+    /// volume's resource version before the adoption, which tells one attempt from another.
+    Folder(u64),
+}
+
+/// The folder that a PersistentVolume had before it was adopted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Folder {
+    pub node: String,
+    pub path: String,
+    /// The type of a `hostPath` volume, which may be empty. A `local` volume has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_path_type: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provisioner: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,7 +4,7 @@ mod sources;
 
 use kontiki_api::{
     field::{Error, Errors, Path},
-    local_volumes::{NODE_LABEL, PROVISIONED_BY, PROVISIONER, SOURCE},
+    local_volumes::{ADOPTED_FROM, NODE_LABEL, PROVISIONED_BY, PROVISIONER, SOURCE},
     meta::annotation,
     names, replicated_volumes,
 };
@@ -64,13 +64,16 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         if !attributes.is_set() && before.has("volumeAttributesClassName") {
             errors.forbidden(&attributes.path, "update from non-nil value to nil is forbidden");
         }
-        if sources(&Field { path: spec.path.clone(), value: &compared }) != sources(&before) {
+        let changes_owner = is_adopted(new.value, old.value) || is_adopted(old.value, new.value);
+        let compared = Field { path: spec.path.clone(), value: &compared };
+        if !changes_owner && sources(&compared) != sources(&before) {
             let path = spec.path.child("persistentvolumesource");
             let detail = "spec.persistentvolumesource is immutable after creation";
             errors.forbidden(&path, detail);
         }
         errors.validate_immutable(&spec.child("volumeMode"), &before.child("volumeMode"));
-        if before.has("nodeAffinity") && !is_relocated && !has_new_copy(new.value, old.value) {
+        let changes_nodes = is_relocated || changes_owner || has_new_copy(new.value, old.value);
+        if before.has("nodeAffinity") && !changes_nodes {
             errors.validate_immutable(&spec.child("nodeAffinity"), &before.child("nodeAffinity"));
         }
     },
@@ -87,6 +90,19 @@ fn is_relocated(new: &Value, old: &Value) -> bool {
     [new, old].into_iter().all(|volume| annotation(volume, PROVISIONED_BY) == Some(PROVISIONER))
         && to.is_some()
         && (to != from || (source.is_some() && source != annotation(old, SOURCE)))
+}
+
+/// Returns whether `foreign` is a folder of a node, and `own` a local volume that waits for the data
+/// of that folder. An adoption leads from one to the other, and back if it is given up.
+fn is_adopted(own: &Value, foreign: &Value) -> bool {
+    let spec = &foreign["spec"];
+    let is_folder = spec["local"].is_object() || spec["hostPath"].is_object();
+    let provisioner = annotation(foreign, PROVISIONED_BY);
+    is_folder
+        && !matches!(provisioner, Some(PROVISIONER | replicated_volumes::PROVISIONER))
+        && annotation(own, PROVISIONED_BY) == Some(PROVISIONER)
+        && own["spec"]["local"].is_object()
+        && [ADOPTED_FROM, SOURCE].into_iter().all(|key| annotation(own, key).is_some())
 }
 
 /// Returns whether an update turns a local volume into a replicated one, as it has asked.

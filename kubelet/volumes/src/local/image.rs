@@ -23,7 +23,7 @@ use crate::{Error, filesystem, in_background, program};
 
 /// The timeout for `mkfs.ext4`, `losetup` and `mount`. `e2fsck` and `resize2fs` run without a
 /// timeout.
-const LIMIT: Duration = Duration::from_secs(100);
+pub(super) const LIMIT: Duration = Duration::from_secs(100);
 pub(crate) const PROGRAMS: [&str; 5] = ["e2fsck", "losetup", "mkfs.ext4", "mount", "resize2fs"];
 /// The magic numbers of ext4 and XFS.
 pub(crate) const WITHOUT_CHECKSUMS: [FsWord; 2] = [0xef53, 0x5846_5342];
@@ -31,6 +31,8 @@ pub(crate) const WITHOUT_CHECKSUMS: [FsWord; 2] = [0xef53, 0x5846_5342];
 pub(crate) const TEMPORARY: &str = "tmp";
 /// The name of a temporary file is this prefix and a number.
 pub(super) const COPY_PREFIX: &str = "copy-";
+/// The extension of the folder at which a temporary image is mounted for a moment.
+pub(super) const TEMPORARY_MOUNT: &str = "mount";
 /// The most that a fully grown ext4 can be smaller than its device. ext4 leaves the end unused if
 /// it is too small for a block group.
 const UNUSED_MAX: u64 = 16 << 20;
@@ -301,9 +303,12 @@ pub(super) fn clean_up(directory: &Path) {
     for entry in fs::read_dir(temporary).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let number = name.to_str().and_then(|name| name.strip_prefix(COPY_PREFIX));
-        if number.is_some_and(|number| number.parse::<u64>().is_ok())
-            && let Err(error) = fs::remove_file(entry.path())
-        {
+        if number.is_none_or(|number| number.parse::<u64>().is_err()) {
+            continue;
+        }
+        let mount_point = entry.path().with_extension(TEMPORARY_MOUNT);
+        let _ = filesystem::unmount_and_remove_empty(&mount_point);
+        if let Err(error) = fs::remove_file(entry.path()) {
             tracing::warn!("cannot remove {}: {error}", entry.path().display());
         }
     }

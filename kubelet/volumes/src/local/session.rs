@@ -12,7 +12,7 @@ use kontiki_transfer::{File, Frame, IDLE_MAX, Link, Message, Outcome, Sender, Ta
 use tokio::{sync::Semaphore, time::timeout};
 
 use super::{
-    backup,
+    adoption, backup,
     copy::Prepared,
     image::{self, Image},
     location, original, sync, transfer,
@@ -73,6 +73,13 @@ async fn run(manager: &Arc<VolumeManager>, link: &mut Link) -> io::Result<Outcom
             outcome = Box::pin(snapshot(manager, &volume, &path, &link.sender)) => outcome,
             frame = link.receiver.receive() => frame.and(Err(io::Error::other("unexpected frame"))),
         },
+        Task::Adopt { volume } => tokio::select! {
+            outcome = Box::pin(adoption::run(manager, &volume, &path, &link.sender)) => {
+                outcome?;
+                inspect(&path).await
+            }
+            frame = link.receiver.receive() => frame.and(Err(io::Error::other("unexpected frame"))),
+        },
         Task::Send(_) | Task::Receive { .. } | Task::MoveOut { .. } | Task::Unseal { .. } => {
             Box::pin(transfer::run(manager, task, link)).await
         }
@@ -96,6 +103,7 @@ fn file_of(directory: &Path, task: &Task) -> io::Result<PathBuf> {
         Task::Receive { volume, .. }
         | Task::MoveOut { volume }
         | Task::Unseal { volume }
+        | Task::Adopt { volume }
         | Task::Backup { volume, .. }
         | Task::Restore { volume, .. } => locate(&File::Image(volume.clone())),
     }

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kontiki_api::Object;
 use kontiki_base::CancellationToken;
 use kontiki_client::Store;
@@ -33,6 +33,8 @@ struct State {
     shared: BTreeMap<String, Shared>,
     /// By pod uid and the volume's name in the pod.
     uses: BTreeMap<(String, String), Use>,
+    /// The last resource version at which a volume was a folder, by the name of an adopted volume.
+    retired: BTreeMap<String, u64>,
 }
 
 /// What the pods share that use the same volume.
@@ -79,7 +81,26 @@ impl VolumesInUse {
         if is_for_one_pod(&record.volume) && state.uses.values().any(|one| is_other(&one)) {
             return Err(Error::UsedByAnotherPod);
         }
+        if let Some(found) = record.volume.persistent_volume()
+            && state.retired.get(found.name()).is_some_and(|last| is_up_to(found, *last))
+        {
+            return Err(Error::NotReady { name: found.name().to_owned() });
+        }
         Ok(state.insert(record))
+    }
+
+    /// Returns whether no pod has the folder that a volume was up to the resource version `last`.
+    /// From then on none gets it, not even a pod that has read the PersistentVolume before.
+    pub(crate) fn retire_folder(&self, name: &str, last: u64) -> bool {
+        let mut state = self.state.lock();
+        let is_used = state.uses.values().any(|one| {
+            let found = one.record.volume.persistent_volume().filter(|found| found.name() == name);
+            found.is_some_and(|found| one.record.ready.is_some() || is_up_to(found, last))
+        });
+        if !is_used {
+            state.retired.insert(name.to_owned(), last);
+        }
+        !is_used
     }
 
     /// A volume of a pod by its name in the pod.
@@ -171,6 +192,11 @@ impl State {
     }
 }
 
+fn is_up_to(volume: &PersistentVolume, last: u64) -> bool {
+    let version = volume.metadata.resource_version.as_ref();
+    version.and_then(|text| text.parse::<u64>().ok()).is_none_or(|version| version <= last)
+}
+
 fn key(volume: &StorageVolume) -> (String, String) {
     (volume.pod_uid.clone(), volume.name.clone())
 }
@@ -197,7 +223,7 @@ pub(crate) fn is_attached(node: &Node, unique_name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+    use k8s_openapi::api::core::v1::Pod;
     use kontiki_api::Object;
     use kontiki_json::json;
 
@@ -232,6 +258,25 @@ mod tests {
             in_use.set_torn_down(&record("a", modes).volume);
             assert!(in_use.add(record("b", modes)).is_ok(), "{modes:?}");
         }
+    }
+
+    #[test]
+    fn a_folder_is_retired_after_its_last_pod_and_then_refused() {
+        let read_at = |pod: &str, version: &str| {
+            let mut record = record(pod, &[]);
+            if let Source::Persistent(found) = &mut record.volume.source {
+                found.metadata.resource_version = Some(version.to_owned());
+            }
+            record
+        };
+        let in_use = VolumesInUse::default();
+        in_use.add(read_at("old", "7")).unwrap();
+        in_use.add(read_at("waiting", "8")).unwrap();
+        assert!(!in_use.retire_folder("pv1", 7));
+        in_use.remove(&read_at("old", "7").volume);
+        assert!(in_use.retire_folder("pv1", 7));
+        assert!(in_use.add(read_at("late", "7")).is_err());
+        assert!(in_use.add(read_at("returned", "9")).is_ok());
     }
 
     #[test]

@@ -18,7 +18,7 @@ use kontiki_command::{
 };
 use kontiki_json::{Value, json};
 use kontiki_transfer::state::{Entry, OPT_OUT, RESTORED_FROM, SOURCE, Saved, Source};
-use kontiki_volumes::objects::{annotation, data_node, new_volume};
+use kontiki_volumes::objects::{annotation, data_node, new_volume, raise_capacity};
 
 use super::{
     Restored, binding,
@@ -270,6 +270,8 @@ impl<'a> Claims<'a> {
         let name = volume_name(&hex::encode(rand::random::<[u8; 16]>()));
         let source = Source::Backup(data.clone());
         let mut volume = new_volume(&name, &claim, node, policy, &source)?;
+        // An adopted volume can be larger than its claim's request.
+        raise_capacity(&mut volume, data.size)?;
         let annotations = volume.metadata.annotations.get_or_insert_default();
         annotations.insert(RESTORED_FROM.to_owned(), serde_json::to_string(&source)?);
         let has_copies = |key| former.is_some_and(|former| meta::annotation(former, key).is_some());

@@ -1,0 +1,231 @@
+//! Makes the image of an adopted volume from the folder that the volume was before. The folder is
+//! only read.
+
+mod tree;
+
+use std::{
+    ffi::OsString,
+    fs::{self, File},
+    io,
+    os::{fd::AsRawFd, unix::fs::FileExt},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kontiki_api::Object;
+use kontiki_base::CancellationToken;
+use kontiki_transfer::{
+    Message, Progress, Sender,
+    state::{ADOPTED_FROM, Folder, SOURCE, Source},
+};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use self::tree::Usage;
+use super::{
+    copy::Temporary,
+    image::{self, Image},
+    plan, space, sync,
+};
+use crate::{VolumeManager, filesystem, in_background, program};
+
+/// How often to check whether pods still use the folder, or the kernel the image.
+const UNUSED_INTERVAL: Duration = Duration::from_millis(50);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The room for the journal and the other fixed parts of a small file system.
+const OVERHEAD: u64 = 32 << 20;
+/// `mkfs.ext4` makes one inode for this many bytes.
+const BYTES_PER_INODE: u64 = 16 << 10;
+
+/// Creates `file` as the image of the volume `name`, unless the same attempt has done so before.
+pub(super) async fn run(
+    manager: &Arc<VolumeManager>,
+    name: &str,
+    file: &Path,
+    sender: &Sender,
+) -> io::Result<()> {
+    let _only_session = manager.local_volumes.copies.lock(name).await;
+    let (volume, attempt, folder) = request(manager, name).await?;
+    let directory = file.with_file_name("");
+    plan::check_path(&volume, &directory).map_err(io::Error::other)?;
+    let capacity = plan::image_size(&volume).map_err(io::Error::other)?;
+    let label = format!("{attempt:x}");
+    if tokio::fs::try_exists(file).await? {
+        let file = file.to_owned();
+        return in_background(move || check_label(&file, &label)).await;
+    }
+
+    // The command evicts pods only after this first report, so a refusal interrupts nothing.
+    let usage = measure(&folder, &directory).await?;
+    sender.message(&Message::Progress(Progress { done: 0, total: usage.bytes })).await?;
+    while !manager.storage.retire_folder(name, attempt) {
+        sleep(UNUSED_INTERVAL).await;
+    }
+    let usage = measure(&folder, &directory).await?;
+    let (progress, latest) = watch::channel(0);
+    let reporting = async {
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            let done = usage.bytes.min(*latest.borrow());
+            let message = Message::Progress(Progress { done, total: usage.bytes });
+            if let Err(error) = sender.message(&message).await {
+                return error;
+            }
+        }
+    };
+    let size = image_size(usage).max(capacity);
+    let filled = tokio::select! { biased;
+        filled = Box::pin(fill(&folder, &directory, size, &label, progress)) => filled?,
+        error = reporting => return Err(error),
+    };
+
+    let lock = manager.local_volumes.lock(name).lock_owned().await;
+    let (_, current, _) = request(manager, name).await?;
+    if current != attempt {
+        return Err(io::Error::other("the adoption has begun again"));
+    }
+    let file = file.to_owned();
+    in_background(move || {
+        let _lock = lock;
+        image::publish(filled.path(), &file)
+    })
+    .await
+}
+
+/// Returns a volume that waits for a folder of this node, the attempt, and that folder. The path
+/// comes from the PersistentVolume alone, whose writers can give pods any path of the node anyway.
+async fn request(
+    manager: &VolumeManager,
+    name: &str,
+) -> io::Result<(PersistentVolume, u64, PathBuf)> {
+    let read = |volume: PersistentVolume| {
+        let source = serde_json::from_str(volume.annotation(SOURCE)?).ok()?;
+        let Source::Folder(attempt) = source else { return None };
+        let folder: Folder = serde_json::from_str(volume.annotation(ADOPTED_FROM)?).ok()?;
+        (folder.node == manager.node.name).then(|| (volume, attempt, folder.path.into()))
+    };
+    let found = sync::fetch(manager, name).await?.and_then(read);
+    found.ok_or_else(|| io::Error::other(format!("volume {name} waits for no folder of this node")))
+}
+
+/// Fails unless the image has this label. Pods may have changed the folder since another attempt
+/// made the image, or the image since a restored cluster forgot the adoption.
+fn check_label(file: &Path, label: &str) -> io::Result<()> {
+    const LABEL_OFFSET: u64 = 1024 + 0x78;
+    let mut found = [0; 16];
+    File::open(file)?.read_exact_at(&mut found, LABEL_OFFSET)?;
+    if found.split(|byte| *byte == 0).next() == Some(label.as_bytes()) {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "{} is left from an earlier adoption; move it away if the folder has the newest data",
+        file.display()
+    )))
+}
+
+/// Measures the folder, and fails unless a copy of it fits in `directory`.
+async fn measure(folder: &Path, directory: &Path) -> io::Result<Usage> {
+    let folder = folder.to_owned();
+    let directory = directory.to_owned();
+    in_background(move || {
+        let shown = folder.display();
+        let real = fs::canonicalize(&folder)
+            .map_err(|error| io::Error::other(format!("cannot open {shown}: {error}")))?;
+        if !real.is_dir() || fs::canonicalize(&directory)?.starts_with(&real) {
+            let reason = format!("{shown} is not a folder, or contains the node's local volumes");
+            return Err(io::Error::other(reason));
+        }
+        let usage = tree::measure(&real)?;
+        space::check(&directory, usage.bytes + OVERHEAD)?;
+        Ok(usage)
+    })
+    .await
+}
+
+/// Returns the size of an image that holds the files, and has a quarter as much to spare.
+fn image_size(usage: Usage) -> u64 {
+    let needed = usage.bytes.max(usage.files * BYTES_PER_INODE);
+    (needed + needed / 4 + OVERHEAD).next_multiple_of(1 << 20)
+}
+
+/// Returns a complete image with the folder's files, which is neither mounted nor attached.
+async fn fill(
+    folder: &Path,
+    directory: &Path,
+    size: u64,
+    label: &str,
+    progress: watch::Sender<u64>,
+) -> io::Result<Temporary> {
+    let temporaries = directory.join(image::TEMPORARY);
+    let temporary = in_background(move || {
+        let (temporary, file) = Temporary::create(&temporaries)?;
+        file.set_len(size)?;
+        Ok(temporary)
+    })
+    .await?;
+    // A file's extended attributes must fit in one block, and small images get smaller blocks.
+    let mut arguments = Vec::from(["-b", "4096", "-L", label].map(OsString::from));
+    arguments.extend(image::format_arguments(temporary.path()));
+    program::run("mkfs.ext4", &arguments, image::LIMIT).await.map_err(io::Error::other)?;
+    let mount_point = MountPoint(temporary.path().with_extension(image::TEMPORARY_MOUNT));
+    let image = Image {
+        file: temporary.path().to_owned(),
+        mount_point: Some(mount_point.0.clone()),
+        options: vec!["nodev".to_owned(), "nosuid".to_owned()],
+    };
+    image.attach().await.map_err(io::Error::other)?;
+
+    let cancelled = CancellationToken::new();
+    let _cancel_on_drop = cancelled.clone().drop_guard();
+    let folder = folder.to_owned();
+    let directory = directory.to_owned();
+    in_background(move || {
+        // From here on only this descriptor holds the mount, so it ends even if the agent is killed.
+        let root = File::open(&mount_point.0)?;
+        drop(mount_point);
+        let target = PathBuf::from(format!("/proc/self/fd/{}/", root.as_raw_fd()));
+        image::open_to_all(&target)?;
+        let mut checked = 0;
+        tree::copy(&fs::canonicalize(folder)?, &target, &mut |done| {
+            if cancelled.is_cancelled() {
+                return Err(io::Error::other("the session has ended"));
+            }
+            progress.send_replace(done);
+            if done - checked >= space::CHECK_BYTES {
+                checked = done;
+                rustix::fs::syncfs(&root)?;
+                space::check(&directory, 1)?;
+            }
+            Ok(())
+        })?;
+        Ok(rustix::fs::syncfs(&root)?)
+    })
+    .await?;
+    let released = async {
+        while image.device().await.map_err(io::Error::other)?.is_some() {
+            sleep(UNUSED_INTERVAL).await;
+        }
+        io::Result::Ok(())
+    };
+    let outcome = timeout(image::LIMIT, released).await;
+    outcome.map_err(|_| io::Error::other("the kernel does not release the new image"))??;
+    Ok(temporary)
+}
+
+/// A folder that is unmounted and removed on drop. Open files keep the file system alive.
+struct MountPoint(PathBuf);
+
+impl Drop for MountPoint {
+    fn drop(&mut self) {
+        if let Err(error) = filesystem::unmount_and_remove_empty(&self.0) {
+            tracing::warn!("cannot unmount {}: {error}", self.0.display());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
