@@ -1,7 +1,7 @@
 //! The etcd API from a client's side, and the real etcd to compare with.
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
 };
 
@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::eventually;
+use crate::{command, eventually};
 
 /// Generated from the store's definitions.
 #[expect(
@@ -37,13 +37,25 @@ pub struct RealEtcd {
 impl RealEtcd {
     /// Starts `$KONTIKI_ETCD`, or Debian's.
     pub async fn start() -> Result<RealEtcd> {
-        let named = std::env::var_os("KONTIKI_ETCD");
-        RealEtcd::start_as(named.map_or_else(|| "etcd".into(), PathBuf::from)).await
+        RealEtcd::start_as(program()).await
+    }
+
+    /// Starts the same etcd with what `etcdctl` restores from a snapshot.
+    pub async fn restore(snapshot: &Path) -> Result<RealEtcd> {
+        let directory = new_directory()?;
+        let mut etcdctl = Command::new("etcdctl");
+        etcdctl.args(["snapshot", "restore"]).arg(snapshot);
+        etcdctl.arg("--data-dir").arg(directory.path().join("data"));
+        command::run(etcdctl, None)?.success()?;
+        RealEtcd::start_in(program(), directory).await
     }
 
     /// Starts a program that is etcd.
     pub async fn start_as(program: PathBuf) -> Result<RealEtcd> {
-        let directory = tempfile::Builder::new().prefix("kontiki-etcd-").tempdir()?;
+        RealEtcd::start_in(program, new_directory()?).await
+    }
+
+    async fn start_in(program: PathBuf, directory: TempDir) -> Result<RealEtcd> {
         let [client, peer] = kontiki_testkit::ports::reserve()?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let log = std::fs::File::create(directory.path().join("log"))?;
@@ -85,6 +97,14 @@ impl RealEtcd {
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.directory.path().join("log")).unwrap_or_default()
     }
+}
+
+fn program() -> PathBuf {
+    std::env::var_os("KONTIKI_ETCD").map_or_else(|| "etcd".into(), PathBuf::from)
+}
+
+fn new_directory() -> Result<TempDir> {
+    Ok(tempfile::Builder::new().prefix("kontiki-etcd-").tempdir()?)
 }
 
 impl Drop for RealEtcd {

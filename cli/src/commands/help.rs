@@ -17,6 +17,7 @@ pub(super) fn add_headings(command: Command) -> Command {
     match command.get_name() {
         "server" | "agent" => command.defer(kontiki_config::group_help_by_topic),
         "snapshot" => command.mut_subcommands(|verb| verb.defer(group_destination)),
+        "export" => command.defer(group_destination),
         _ => command,
     }
 }

@@ -37,7 +37,7 @@ const PURPOSE: &[u8] = b"kontiki cluster secrets 1";
 
 /// Source of the passphrase. Not a flag, because all users of the host can see flags.
 #[derive(Args, Clone)]
-pub(crate) struct PassphraseArguments {
+pub struct PassphraseArguments {
     /// File whose first line is the passphrase for the cluster's keys in the backup
     #[arg(long, env = "KONTIKI_PASSPHRASE_FILE", value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
@@ -54,7 +54,7 @@ impl fmt::Debug for PassphraseArguments {
 
 impl PassphraseArguments {
     /// Reads the passphrase, if a file is given. Prints a warning if the file has extra lines.
-    pub(crate) fn read(&self) -> Result<Option<String>> {
+    pub fn read(&self) -> Result<Option<String>> {
         if let (Some(path), None) = (&self.passphrase_file, self.passphrase.get()) {
             let warn = |warning: &str| Output.note(&format!("Warning: {warning}."));
             let _ = self.passphrase.set(read_first_line(path, warn)?);

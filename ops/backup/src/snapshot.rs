@@ -1,8 +1,8 @@
 //! `kontiki snapshot`: backups of the whole cluster's state.
 
 mod list;
-mod restore;
-mod save;
+pub(crate) mod restore;
+pub(crate) mod save;
 mod status;
 
 use anyhow::Result;

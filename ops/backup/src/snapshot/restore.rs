@@ -55,7 +55,9 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
              newest data of the volumes, and also `images` and `manifests`"
         );
     }
-    let downloaded = download(arguments, &directory.path).await?;
+    let downloaded =
+        download(&arguments.path, &arguments.location, &arguments.passphrase, &directory.path)
+            .await?;
     let passphrase = || arguments.passphrase.read();
     let decrypted = encrypted_state::decrypt_file(&arguments.path, &directory.path, passphrase)?;
     let copy = downloaded.as_ref().or(decrypted.as_ref());
@@ -136,13 +138,18 @@ fn save_settings(
 
 /// Downloads the selected backup. Returns `None` if the argument is a local file, or if no
 /// destination is given.
-async fn download(arguments: &Arguments, directory: &Path) -> Result<Option<NamedTempFile>> {
-    if arguments.path.exists() {
+pub(crate) async fn download(
+    backup: &Path,
+    location: &LocationArguments,
+    passphrase: &PassphraseArguments,
+    directory: &Path,
+) -> Result<Option<NamedTempFile>> {
+    if backup.exists() {
         return Ok(None);
     }
-    let Some(location) = arguments.location.clone().into_location()? else {
+    let Some(location) = location.clone().into_location()? else {
         ensure!(
-            arguments.path != Path::new("latest"),
+            backup != Path::new("latest"),
             "`latest` needs a destination: give --backup-dir or the --backup-s3-* flags, since this \
              command does not read config.yaml"
         );
@@ -150,9 +157,9 @@ async fn download(arguments: &Arguments, directory: &Path) -> Result<Option<Name
     };
     let destination = Destination::new(&location)?;
     let stored =
-        select::at_destination(&destination.impatient(), &arguments.path.to_string_lossy()).await?;
+        select::at_destination(&destination.impatient(), &backup.to_string_lossy()).await?;
     Output.note(&format!("Reading {} ({} bytes) from {destination}.", stored.name, stored.bytes));
-    fetch::download(&destination, stored, directory, arguments.passphrase.read()?).await.map(Some)
+    fetch::download(&destination, stored, directory, passphrase.read()?).await.map(Some)
 }
 
 /// Returns the keys for the restored cluster, newly generated or from the backup. Returns `None` if
@@ -208,7 +215,7 @@ fn keep_data_keys(
     Ok(true)
 }
 
-fn attachment<'a>(inspection: &'a Inspection, name: &str) -> Option<&'a [u8]> {
+pub(crate) fn attachment<'a>(inspection: &'a Inspection, name: &str) -> Option<&'a [u8]> {
     let mut attachments = inspection.attachments.iter();
     attachments.find(|attachment| attachment.name == name).map(|found| found.contents.as_ref())
 }

@@ -92,8 +92,15 @@ pub(super) async fn run(arguments: Arguments) -> Result<()> {
     Output.line(&format!("saved revision {revision} with {keys} keys to {}", path.display()))
 }
 
+/// Fetches the cluster's private keys, which only administrators get.
+pub(crate) async fn secrets(session: &Session) -> Result<Secrets> {
+    let answer = session.client.call(Method::GET, SECRETS_PATH, None).await?;
+    let reply: SecretsReply = serde_json::from_slice(&answer.body).context("the server's keys")?;
+    Ok(reply.secrets)
+}
+
 /// Writes the backup of a running server.
-async fn online(
+pub(crate) async fn online(
     session: &Session,
     passphrase: Option<&str>,
     stale: bool,
@@ -101,10 +108,7 @@ async fn online(
 ) -> Result<()> {
     let mut attachments = Vec::new();
     if let Some(passphrase) = passphrase {
-        let answer = session.client.call(Method::GET, SECRETS_PATH, None).await?;
-        let reply: SecretsReply =
-            serde_json::from_slice(&answer.body).context("the server's keys")?;
-        let contents = STANDARD.encode(encrypted_keys::seal(&reply.secrets, passphrase)?);
+        let contents = STANDARD.encode(encrypted_keys::seal(&secrets(session).await?, passphrase)?);
         attachments.push(wire::Attachment { name: SECRETS.to_owned(), contents });
     }
     let request = serde_json::to_vec(&SnapshotRequest { attachments, stale })?;

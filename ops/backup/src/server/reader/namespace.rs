@@ -1,6 +1,7 @@
 //! Finds and decrypts the objects of one namespace in a backup.
 
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 use kontiki_api::meta;
 use kontiki_apiserver::storage::{
     Keys,
@@ -86,12 +87,21 @@ fn may_be_in(key: &[u8], namespace: &str) -> bool {
         && key.rsplit(|byte| *byte == b'/').nth(1) == Some(namespace.as_bytes())
 }
 
-fn find(backup: &Unpacked, key: String) -> Result<Option<KeyValue>> {
+pub(crate) fn find(backup: &Unpacked, key: String) -> Result<Option<KeyValue>> {
     Ok(backup.range(&RangeRequest::new(KeyRange::key(key)))?.kvs.pop())
 }
 
 /// Decodes a stored value. Returns `None` if it is not an API object.
 fn decode(kv: &KeyValue, keys: &[DataKey]) -> Result<Option<Value>> {
+    let place = String::from_utf8_lossy(&kv.key);
+    match envelope::open(&decrypt(kv, keys)?) {
+        Err(envelope::Error::Foreign) => Ok(None),
+        opened => Ok(Some(Value::parse(&opened.with_context(|| place.into_owned())?.json)?)),
+    }
+}
+
+/// Returns a stored value without its encryption.
+pub(crate) fn decrypt(kv: &KeyValue, keys: &[DataKey]) -> Result<Bytes> {
     let place = String::from_utf8_lossy(&kv.key);
     let value = match key_id(&kv.value) {
         0 => Some(kv.value.clone()),
@@ -99,16 +109,12 @@ fn decode(kv: &KeyValue, keys: &[DataKey]) -> Result<Option<Value>> {
             keys.iter().find(|key| key.id() == id).and_then(|key| key.decrypt(&kv.key, &kv.value))
         }
     };
-    let value = value.with_context(|| {
+    value.with_context(|| {
         format!(
             "cannot decrypt {place}; give the backup's passphrase to the servers with \
              --backup-passphrase-file, or for a file to the command with --passphrase-file"
         )
-    })?;
-    match envelope::open(&value) {
-        Err(envelope::Error::Foreign) => Ok(None),
-        opened => Ok(Some(Value::parse(&opened.with_context(|| place.into_owned())?.json)?)),
-    }
+    })
 }
 
 #[cfg(test)]

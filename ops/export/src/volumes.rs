@@ -1,0 +1,138 @@
+//! Local and replicated volumes, as PersistentVolumes that Kubernetes can use. Pure.
+//!
+//! Each names a link to the loop device of its image, which the kubelet mounts. A mount point would
+//! be an empty folder until the image is mounted, and pods would start on it. The links are in
+//! `/dev`, so a reboot removes them together with their devices.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kontiki_api::{
+    Object,
+    local_volumes::{self, DIRECTORY_ANNOTATION, MOVE, PROVISIONED_BY, SOURCE},
+    meta, replicated_volumes,
+};
+use kontiki_json::{Value, json};
+use kontiki_replication::Copies;
+use kontiki_transfer::state::{Move, Phase};
+use kontiki_volumes::{adoption, objects};
+
+const LINKS: &str = "/dev/kontiki";
+const HOSTNAME: &str = "kubernetes.io/hostname";
+const DEFAULT_DIRECTORY: &str = "/var/lib/kontiki/kubelet/local-volumes";
+const ATTACH: &str = include_str!("attach.sh");
+
+#[derive(Default)]
+pub(crate) struct Volumes {
+    /// The label with the host name and the folder of images, by node.
+    nodes: BTreeMap<String, (Option<String>, Option<String>)>,
+    pub exported: Vec<Exported>,
+}
+
+/// Where the data of one volume is.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Exported {
+    pub name: String,
+    pub claim: String,
+    /// The node with the newest data, unless its record is damaged.
+    pub node: Option<String>,
+    /// The image, relative to the node's folder.
+    pub file: String,
+    pub remark: Option<String>,
+}
+
+impl Volumes {
+    pub(crate) fn add_node(&mut self, node: &Value) {
+        let hostname = meta::label(node, HOSTNAME).map(str::to_owned);
+        let directory = meta::annotation(node, DIRECTORY_ANNOTATION).map(str::to_owned);
+        self.nodes.insert(meta::name(node).to_owned(), (hostname, directory));
+    }
+
+    /// Returns the folder of a node's images.
+    pub(crate) fn directory(&self, node: &str) -> &str {
+        let known = self.nodes.get(node).and_then(|(_, directory)| directory.as_deref());
+        known.unwrap_or(DEFAULT_DIRECTORY)
+    }
+
+    pub(crate) fn convert(&mut self, mut object: Value) -> Result<Value> {
+        let provisioner = meta::annotation(&object, PROVISIONED_BY);
+        if !matches!(
+            provisioner,
+            Some(local_volumes::PROVISIONER | replicated_volumes::PROVISIONER)
+        ) {
+            return Ok(object);
+        }
+        let volume = PersistentVolume::from_value(object.clone())?;
+        if let Some(former) = adoption::given_back(&volume) {
+            return Ok(former.to_value());
+        }
+        let exported = locate(&volume);
+        let spec = &mut object["spec"];
+        spec["local"] = json!({"path": format!("{LINKS}/{}", exported.name)});
+        if spec["volumeMode"] != "Block" {
+            spec["local"]["fsType"] = json!("ext4");
+        }
+        // Nothing there can delete an image.
+        spec["persistentVolumeReclaimPolicy"] = json!("Retain");
+        if let Some(node) = &exported.node {
+            let hostname = self.nodes.get(node).and_then(|(hostname, _)| hostname.as_ref());
+            let values = vec![hostname.unwrap_or(node).clone()];
+            let expression = json!({"key": HOSTNAME, "operator": "In", "values": values});
+            spec["nodeAffinity"] =
+                json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [expression]}]}});
+        }
+        // Without these marks, a later import takes the volume for the device that it is then.
+        for field in ["annotations", "labels"] {
+            if let Some(all) = object["metadata"].get_mut(field).and_then(Value::as_object_mut) {
+                all.retain(|key, _| key != PROVISIONED_BY && !key.contains("kontiki.dev/"));
+            }
+        }
+        self.exported.push(exported);
+        Ok(object)
+    }
+
+    /// Returns the script that attaches the images, for each node that has any.
+    pub(crate) fn scripts(&self) -> BTreeMap<&str, String> {
+        let mut scripts = BTreeMap::new();
+        for Exported { name, node, file, .. } in &self.exported {
+            let Some(node) = node.as_deref() else { continue };
+            let script = scripts.entry(node).or_insert_with(|| {
+                let directory = quoted(self.directory(node));
+                format!("{ATTACH}\nlinks={LINKS}\nimages=${{1:-{directory}}}\n")
+            });
+            script.push_str(&format!("attach {} {}\n", quoted(name), quoted(file)));
+        }
+        scripts.values_mut().for_each(|script| script.push_str("exit $status\n"));
+        scripts
+    }
+}
+
+fn locate(volume: &PersistentVolume) -> Exported {
+    let name = volume.name().to_owned();
+    let claim = objects::claim_of(volume).map_or("none".to_owned(), |claim| claim.to_string());
+    let mut file = format!("{name}.img");
+    let unfinished = objects::stored::<Move>(volume, MOVE)
+        .filter(|state| matches!(state.phase, Phase::Switching | Phase::Returning));
+    let mut node = objects::data_node(volume).map(str::to_owned);
+    let remark = if let Some(copies) = Copies::of(volume) {
+        file = format!("copies/{name}/data");
+        Some(format!("its other copy is on {}, and may be behind", copies.standby))
+    } else if let Some(unfinished) = unfinished {
+        node = Some(unfinished.from);
+        Some(format!("it was moving; if the file is missing, rename {name}.moved to it"))
+    } else if node.is_none() {
+        Some(format!("its record is damaged; look for copies/{name}/data on its nodes"))
+    } else if volume.annotation(SOURCE).is_some() || !objects::is_made(volume) {
+        Some("it still waited for its data, so the file may be missing".to_owned())
+    } else {
+        None
+    };
+    // The name becomes that of a file, and comes from annotations.
+    let node = node.filter(|node| kontiki_transfer::is_name(node));
+    Exported { name, claim, node, file, remark }
+}
+
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
