@@ -24,6 +24,7 @@ use kontiki_envtest as envtest;
 use kontiki_explain::{from_nginx, plan, why};
 use kontiki_host::{doctor, installer, reset, support, systemd_watchdog, tools};
 use kontiki_images::command as image;
+use kontiki_import::command as import;
 use kontiki_membership::commands::{member, node, pod_network, rotate, token};
 use kontiki_upgrade::command as upgrade;
 
@@ -58,7 +59,7 @@ enum Verb {
     /// Archives of images on the nodes
     #[command(subcommand)]
     Image(image::Verb),
-    /// List or move local volumes, or recover those of a lost node
+    /// List, move or adopt local volumes, or recover those of a lost node
     #[command(subcommand)]
     Volume(volume::Verb),
     /// Take, list, check or pin the backups that the servers keep, with volumes
@@ -71,6 +72,10 @@ enum Verb {
     Restore(restore::Arguments),
     /// Recover the cluster from one server's data after the others are lost
     Recover(recover::Arguments),
+    /// Move a cluster of kubeadm or k3s to Kontiki, or back
+    Import(import::Arguments),
+    /// Write the cluster as a snapshot for etcd and keys for kubeadm, to leave Kontiki
+    Export(Box<kontiki_export::Arguments>),
     /// Restart servers and agents with their new binary, one after the other
     Upgrade(upgrade::Arguments),
     /// Replace certificates, tokens and keys
@@ -181,6 +186,8 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
         Verb::Snapshot(verb) => done(block_on(snapshot::run(verb))),
         Verb::Recover(arguments) => done(recover::run(&arguments)),
         Verb::Restore(arguments) => block_on(restore::run(arguments)),
+        Verb::Import(arguments) => block_on(import::run(arguments)),
+        Verb::Export(arguments) => done(block_on(kontiki_export::run(*arguments))),
         Verb::Upgrade(arguments) => upgrade::run(arguments),
         Verb::Rotate(arguments) => rotate::run(arguments),
         Verb::Reset(arguments) => reset::run(arguments),

@@ -40,6 +40,7 @@ use kontiki_config::Server;
 use kontiki_heartbeat::agent::Heartbeats;
 use kontiki_heartbeat_server::Liveness;
 use kontiki_host::preflight;
+use kontiki_import::server::Takeovers;
 use kontiki_membership::{
     join::state::{DataDirectory, Origin},
     pod_network,
@@ -49,7 +50,7 @@ use kontiki_membership::{
 use kontiki_netproxy::announce::{self, departure::Departure, reports};
 use kontiki_pki::ServerIdentities;
 use kontiki_raft::Start;
-use kontiki_routes::paths::PREFIX;
+use kontiki_routes::paths::{PREFIX, TAKEOVER_PATH};
 use kontiki_upgrade::signals::Signals;
 use tokio::sync::watch;
 
@@ -189,6 +190,9 @@ impl Running {
         rotation::attach(&base.keys, &api, own_client(&api))?;
         let operations = base.operations(directory, prepared, Some(own_client(&api)));
         kontiki_routes::mount(&api, PREFIX, operations);
+        let operations = base.operations(directory, prepared, None);
+        let takeovers = Takeovers { client: own_client(&api), operations };
+        kontiki_routes::mount(&api, TAKEOVER_PATH, takeovers);
         let component_tasks = tasks.child();
         let tasks = &component_tasks;
         services::start(config, &prepared.state, &mut base, &api, tasks)?;
@@ -283,7 +287,7 @@ impl Running {
             keys.controller_keys(),
             &self.liveness,
             tasks,
-        );
+        )?;
         if config.with_agent {
             role_label::start(
                 own_client(&self.api),

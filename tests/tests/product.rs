@@ -10,6 +10,8 @@ mod custom_scale;
 mod demonstration;
 mod envtest;
 mod expired_agent;
+mod export;
+mod import;
 mod informers;
 mod manifests;
 mod manifests_dir;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use anyhow::Result;
 use kontiki_api::{cluster_version::Feature, user::UserInfo};
 use kontiki_apiserver::ApiServer;
 use kontiki_base::tasks::{TaskKind, Tasks};
@@ -10,12 +11,13 @@ use kontiki_client::{Client, Renewals};
 use kontiki_config::{Component, Server};
 use kontiki_controllers::{ClusterKeys, EarlyEviction, VersionGate};
 use kontiki_heartbeat_server::Liveness;
+use kontiki_import::server::held_fence;
 use kontiki_membership::server::bootstrap::Prepared;
 use kontiki_raft::{Store, mutations::Mutation};
 use kontiki_routes::paths::CONTROLLERS_PATH;
 use tokio::sync::watch;
 
-use super::{controller_history::ControllerHistory, controller_threads};
+use super::{controller_history::ControllerHistory, controller_threads, own_client};
 
 const SCHEDULER: TaskKind = TaskKind::vital("scheduler");
 const CONTROLLERS: TaskKind = TaskKind::vital("controllers");
@@ -31,8 +33,8 @@ pub(super) fn start(
     keys: watch::Receiver<ClusterKeys>,
     liveness: &Liveness,
     tasks: &Tasks,
-) {
-    let fence = store.fence();
+) -> Result<()> {
+    let fence = held_fence(store.fence(), api, own_client(api), &prepared.secrets, tasks)?;
     let client = |user: &str| Client::in_process(api.for_component(UserInfo::new(user, &[])));
     if !config.disabled.contains(&Component::Scheduler) {
         let service = kontiki_scheduler::Service::new(
@@ -84,6 +86,7 @@ pub(super) fn start(
         let tasks = controller_threads::child_of(tasks);
         tasks.spawn_infallible(CONTROLLERS, service.run(tasks.clone()));
     }
+    Ok(())
 }
 
 /// Renews the components' Leases rarely, once the cluster version allows it. A failover never waits

@@ -55,6 +55,19 @@ pub struct Session {
 }
 
 impl ConnectionArguments {
+    /// The flags of a command that has only these two, and means a cluster other than this host's.
+    pub fn of_user(kubeconfig: Option<PathBuf>, context: Option<String>) -> ConnectionArguments {
+        let listed = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
+        let at_home = std::env::home_dir().map(|home| home.join(".kube/config"));
+        ConnectionArguments {
+            kubeconfig: kubeconfig.or(at_home.filter(|_| listed.is_none())),
+            context,
+            servers: Vec::new(),
+            data_dir: DATA_DIR.into(),
+            namespace: None,
+        }
+    }
+
     /// Reads the kubeconfig and makes a client, without a request.
     pub fn open(&self) -> Result<Session> {
         // Retry warnings are shown because an overloaded server can keep a command waiting for

@@ -6,6 +6,7 @@ use kontiki_command::render::{printable, some_of};
 /// The names for `--accept`.
 pub(crate) mod accept {
     pub(crate) const ADMISSION: &str = "admission";
+    pub(crate) const ANONYMOUS: &str = "anonymous";
     pub(crate) const APIS: &str = "apis";
     pub(crate) const AUDIT: &str = "audit";
     pub(crate) const AUTHORIZATION: &str = "authorization";
@@ -22,8 +23,9 @@ pub(crate) mod accept {
     pub(crate) const NODE_PORTS: &str = "node-ports";
     pub(crate) const PRIVILEGED: &str = "privileged";
 
-    pub(super) const ALL: [&str; 16] = [
+    pub(super) const ALL: [&str; 17] = [
         ADMISSION,
+        ANONYMOUS,
         APIS,
         AUDIT,
         AUTHORIZATION,

@@ -139,9 +139,10 @@ fn cluster_info(snapshot: &Snapshot, control_plane: &ControlPlane) -> Option<Fin
         .any(|name| snapshot.find("rolebindings", "kube-public", name).is_some());
     let refuses_anonymous = control_plane.api_server.switch("anonymous-auth") == Some(false);
     (!is_public && !refuses_anonymous).then(|| {
-        Finding::note(
+        Finding::opens(
+            accept::ANONYMOUS,
             "Anonymous users can read the API's address and CA in the ConfigMap cluster-info.",
-            "To prevent that, set anonymous-auth: false.",
+            "To prevent that, set anonymous-auth: false in /etc/kontiki/config.yaml.",
         )
     })
 }

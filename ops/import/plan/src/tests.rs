@@ -74,7 +74,10 @@ fn owned_by(kind: &str, name: &str) -> Value {
     ]})
 }
 
-fn snapshot(objects: Vec<Imported>) -> Snapshot {
+/// A cluster with these objects, whose `cluster-info` is public as kubeadm makes it.
+fn snapshot(mut objects: Vec<Imported>) -> Snapshot {
+    let public = "kube-public/kubeadm:bootstrap-signer-clusterinfo";
+    objects.push(object("rolebindings", public, json!({})));
     Snapshot { version: "v1.34.1".to_owned(), objects, ..Snapshot::default() }
 }
 
@@ -112,6 +115,30 @@ fn obstacles(findings: &[Finding]) -> Vec<&'static str> {
 }
 
 #[test]
+fn a_cluster_info_that_becomes_public_needs_acceptance() {
+    for (flag, expected) in [("", &["anonymous"][..]), ("--anonymous-auth=false", &[])] {
+        let closed = Snapshot { objects: Vec::new(), ..snapshot(Vec::new()) };
+        let plan = plan(closed, &kubeadm(flag), &Choices::default());
+        assert_eq!(obstacles(&plan.findings), expected, "{flag}");
+    }
+}
+
+#[test]
+fn nodes_get_the_rights_of_the_proxy_and_no_other_binding_changes() {
+    let binding = |name: &str| {
+        let subject = json!({"kind": "User", "name": "system:kube-proxy"});
+        let role =
+            json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": name});
+        object("clusterrolebindings", name, json!({"roleRef": role, "subjects": [subject]}))
+    };
+    let plan =
+        planned(vec![binding("system:node-proxier"), binding("cluster-admin")], &kubeadm(""));
+    let added = |name| taken(&plan, "clusterrolebindings", name)["subjects"][1]["name"].as_str();
+    assert_eq!(added("system:node-proxier"), Some("system:nodes"));
+    assert_eq!(added("cluster-admin"), None);
+}
+
+#[test]
 fn every_loss_has_to_be_accepted_by_a_name_that_exists() {
     let findings = [Finding::opens("audit", "A.", "B."), Finding::opens("flags", "C.", "D.")];
     let refusal = |findings: &[Finding], names: &str| {
@@ -141,7 +168,7 @@ fn only_supported_versions_are_taken() {
         ("v1.38.0", false),
         ("", false),
     ] {
-        let snapshot = Snapshot { version: version.to_owned(), ..Snapshot::default() };
+        let snapshot = Snapshot { version: version.to_owned(), ..snapshot(Vec::new()) };
         let plan = plan(snapshot, &kubeadm(""), &Choices::default());
         assert_eq!(obstacles(&plan.findings).is_empty(), is_taken, "{version}");
     }

@@ -33,6 +33,7 @@ const FOR_USERS: &[Row] = &[
 const OF_THE_PRODUCT: &[Row] = &[
     ["acme-directory", "Secret", "servers", "The directory of the authority that has issued the certificate.", "network/certificates.md"],
     ["acme-sha256", "Secret", "servers", "The hash of the certificate that Kontiki wrote. It replaces no other one.", "network/certificates.md"],
+    ["adopted-from", "PersistentVolume", "`kontiki volume adopt`", "The folder that the volume was before.", "workloads/volumes.md"],
     ["certificates", "Node", "its agent", "The agent's report on its certificates, which a rotation waits for.", "operate/rotation.md"],
     ["connected-networks", "Node", "the node", "The networks whose hosts the node reaches without a gateway.", "network/pod-network.md"],
     ["default-yielded", "StorageClass, IngressClass", "servers", "The built-in class has left the default to a newer one.", "workloads/volumes.md"],
@@ -40,6 +41,7 @@ const OF_THE_PRODUCT: &[Row] = &[
     ["dropped-routes", "Node", "the node", "The neighbours to which routes do not carry packets of pods. Remove it to try routes again.", "network/pod-network.md"],
     ["fenced-claims", "Node", "servers", "The claims of the node's fenced pods, whose volumes are detached early.", "failures/fencing.md"],
     ["holder", "the Secret of an upgrade", "`kontiki upgrade`", "The process that runs the upgrade.", "operate/upgrade.md"],
+    ["imported-reclaim-policy", "PersistentVolume", "`kontiki import`", "The policy that the volume gets back when the move ends.", "install/move.md"],
     ["last-backup", "PersistentVolume", "servers", "The last backup of the volume's data.", "operate/backup.md"],
     ["last-verified", "PersistentVolume", "servers", "When all data of the volume's backup was last read back.", "operate/backup.md"],
     ["load-balancer", "Service", "servers", "Where the addresses of the Service come from: `nodes` or `pool`.", "network/services.md"],
@@ -77,12 +79,14 @@ const OF_THE_PRODUCT: &[Row] = &[
 #[rustfmt::skip]
 const LABELS: &[Row] = &[
     ["acme", "Secret", "servers", "Kontiki has written a certificate into this Secret.", "network/certificates.md"],
+    ["import-leftover", "any object", "`kontiki import`", "Only the old nodes need the object. The end of the move deletes it.", "install/move.md"],
     ["manifest", "ConfigMap in `kube-system`", "servers", "The state of a file in the folder of manifests.", "workloads/manifests.md"],
     ["node", "PersistentVolume", "servers", "The node that has this local volume.", "workloads/volumes.md"],
 ];
 
 #[rustfmt::skip]
 const TAINTS: &[Row] = &[
+    ["awaiting-takeover", "Node", "`kontiki import`", "The node still runs the old kubelet, which is refused. It has the effect `NoSchedule`.", "install/move.md"],
     ["fenced", "Node", "servers", "The node's fenced pods are replaced elsewhere. It has the effect `NoSchedule` until the node is back.", "failures/fencing.md"],
 ];
 

@@ -1,7 +1,8 @@
 //! Adds the marks of an import, and removes those that nobody would act on or that Kontiki trusts.
 
+use kontiki_access::authz::bootstrap_policy;
 use kontiki_api::{import, meta};
-use kontiki_command::object::text;
+use kontiki_command::object::{items, text};
 use kontiki_json::{Value, json};
 
 use crate::{settings::is_among, snapshot::Snapshot};
@@ -17,6 +18,7 @@ pub(super) fn is_finalizer_of_k3s(finalizer: &str) -> bool {
 }
 
 pub(super) fn apply(snapshot: &mut Snapshot, is_k3s: bool) {
+    let built_in_bindings = bootstrap_policy::cluster_role_bindings();
     for imported in &mut snapshot.objects {
         if is_k3s && meta::finalizers(&imported.object).into_iter().any(is_finalizer_of_k3s) {
             retain_items(&mut imported.object, "finalizers", |name| {
@@ -27,6 +29,8 @@ pub(super) fn apply(snapshot: &mut Snapshot, is_k3s: bool) {
             mark_node(&mut imported.object);
         } else if imported.is("persistentvolumes") {
             mark_volume(&mut imported.object);
+        } else if imported.is("clusterrolebindings") {
+            add_nodes(&mut imported.object, &built_in_bindings);
         }
     }
 }
@@ -40,6 +44,23 @@ fn mark_node(node: &mut Value) {
     node["spec"]["taints"] = taints.into();
     if let Some(conditions) = node.pointer_mut("/status/conditions").and_then(Value::as_array_mut) {
         conditions.retain(|condition| condition["type"] != "EtcdIsVoter");
+    }
+}
+
+/// Adds the nodes to a default binding that has them in Kontiki, where a node is also the proxy.
+/// Servers only create missing bindings, so they would keep the one of Kubernetes.
+fn add_nodes(binding: &mut Value, built_in_bindings: &[Value]) {
+    let is_nodes =
+        |subject: &&Value| subject["kind"] == "Group" && subject["name"] == "system:nodes";
+    let built_in = built_in_bindings.iter().find(|built_in| {
+        meta::name(built_in) == meta::name(binding)
+            && built_in["roleRef"]["name"] == binding["roleRef"]["name"]
+    });
+    let nodes = built_in.and_then(|built_in| items(&built_in["subjects"]).iter().find(is_nodes));
+    let mut subjects = items(&binding["subjects"]).to_vec();
+    if let Some(nodes) = nodes.filter(|_| !subjects.iter().any(|subject| is_nodes(&subject))) {
+        subjects.push(nodes.clone());
+        binding["subjects"] = subjects.into();
     }
 }
 

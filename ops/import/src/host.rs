@@ -1,0 +1,44 @@
+//! Kontiki's installation on this host.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use kontiki_json::Value;
+use kontiki_membership::join::state::{DataDirectory, State};
+
+use crate::systemd::{AGENT, SERVER, Unit};
+
+/// Returns the data folder that the services will use.
+pub(crate) fn data_dir() -> Result<PathBuf> {
+    let keys: Value = kontiki_config::read_layers(None, &Value::Null)?;
+    Ok(keys["data-dir"].as_str().unwrap_or(kontiki_files::DATA_DIR).into())
+}
+
+/// Fails unless Kontiki is installed, and has not run here.
+pub(crate) async fn check_unused(unit: Unit, data_dir: &Path) -> Result<()> {
+    ensure!(
+        unit.exists().await?,
+        "this host has no service {}; install Kontiki with `sh install.sh --no-start`",
+        unit.0
+    );
+    let is_used = State::load(data_dir)?.is_some()
+        || data_dir.join("pki/ca.crt").exists()
+        || SERVER.is_active().await
+        || AGENT.is_active().await;
+    ensure!(
+        !is_used,
+        "Kontiki runs here, or has a cluster in {}; stop it, and run `kontiki reset`",
+        data_dir.display()
+    );
+    Ok(())
+}
+
+/// Makes the bundled `nft` and `ctr` available, which a service would unpack only at its start.
+pub(crate) fn unpack_programs(data_dir: &Path) -> Result<()> {
+    if !kontiki_bundle::is_unpacked(data_dir) && kontiki_bundle::is_carried() {
+        let _lock = DataDirectory::open(data_dir)?;
+        kontiki_bundle::unpack(data_dir)?;
+    }
+    kontiki_bundle::select(data_dir, kontiki_bundle::Origin::Bundle);
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! Copies the images of the old runtime into the folder from which a node imports archives, so that
+//! its pods start without a pull. An image that cannot be copied is pulled as usual.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Result, ensure};
+use k8s_cri::v1 as cri;
+use kontiki_base::{digest::sha256_hex, fs::rename};
+use kontiki_command::output::Output;
+
+use crate::{
+    old::{Installation, runtime},
+    steps,
+    systemd::run,
+};
+
+const PREFIX: &str = "old-runtime-";
+/// The last parts of the names of images that only the old distribution needs.
+const NEEDLESS: [&str; 7] = [
+    "etcd",
+    "kube-apiserver",
+    "kube-controller-manager",
+    "kube-proxy",
+    "kube-scheduler",
+    "mirrored-pause",
+    "pause",
+];
+/// An image takes room as an archive, as layers, and unpacked.
+const ROOM_PER_BYTE: u64 = 5;
+/// The part of the disk that stays free, well above the threshold of eviction.
+const FREE_PERCENT_MIN: u64 = 20;
+const IMPORT_MAX: Duration = Duration::from_secs(300);
+
+/// Writes an archive for each image that has none yet. Returns the names of those that are left out.
+pub(crate) async fn save(old: &Installation, data_dir: &Path) -> Result<Vec<String>> {
+    let folder = data_dir.join("images");
+    kontiki_files::create_private_directory(&folder)?;
+    let runtime = runtime::connect(old).await?;
+    let mut images = runtime.list_images(cri::ListImagesRequest::default()).await?.images;
+    let containers = runtime.containers(None).await?;
+    // If room runs out, the images in use have come first.
+    images.sort_by_key(|image| !containers.iter().any(|container| container.image_ref == image.id));
+    let disk = rustix::fs::statvfs(&folder)?;
+    let reserved = disk.f_blocks * FREE_PERCENT_MIN / 100;
+    let mut room = disk.f_bavail.saturating_sub(reserved) * disk.f_frsize;
+    let mut left_out = Vec::new();
+    for image in &images {
+        let names: Vec<&String> = image.repo_tags.iter().chain(&image.repo_digests).collect();
+        let Some(name) = names.first().filter(|name| !is_needless(name)) else { continue };
+        let archive = folder.join(format!("{PREFIX}{}.tar", &sha256_hex(&image.id)[..16]));
+        let remaining = room.checked_sub(image.size * ROOM_PER_BYTE);
+        room = remaining.unwrap_or(room);
+        if !archive.exists()
+            && (remaining.is_none() || export(old, &names, &archive).await.is_err())
+        {
+            left_out.push((*name).clone());
+        }
+    }
+    Ok(left_out)
+}
+
+fn is_needless(name: &str) -> bool {
+    let last = name.rsplit('/').next().unwrap_or(name);
+    NEEDLESS.contains(&last.split([':', '@']).next().unwrap_or(last))
+}
+
+/// Fails if the runtime is no containerd, or has discarded the layers after unpacking them.
+async fn export(old: &Installation, names: &[&String], archive: &Path) -> Result<()> {
+    let partial = archive.with_added_extension("partial");
+    let socket = old.runtime_socket.to_string_lossy();
+    let target = partial.to_string_lossy();
+    let mut words =
+        vec!["--address", &socket, "--namespace", "k8s.io", "images", "export", &target];
+    words.extend(names.iter().map(|name| name.as_str()));
+    let exported = run(Path::new("ctr"), &words, "").await;
+    if exported.is_err() {
+        kontiki_files::remove_if_exists(&partial)?;
+    }
+    exported?;
+    fs::File::open(&partial)?.sync_all()?;
+    Ok(rename(&partial, archive)?)
+}
+
+/// Deletes the archives once the node has imported them, so that unused images can be collected.
+pub(crate) async fn remove_when_imported(data_dir: &Path) -> Result<()> {
+    let imported = steps::until(IMPORT_MAX, "the node has not imported all images", || async {
+        let records = fs::read_to_string(data_dir.join("kubelet/image-archives.json"));
+        let records = records.unwrap_or_default();
+        for archive in archives(data_dir) {
+            let name = archive.file_name().unwrap_or_default().to_string_lossy();
+            ensure!(
+                records.contains(&*name),
+                "see its Events, and then delete {}",
+                archive.display()
+            );
+        }
+        Ok(())
+    });
+    match imported.await {
+        Ok(()) => remove(data_dir),
+        Err(error) => {
+            Output.note(&format!("Warning: {error:#}."));
+            Ok(())
+        }
+    }
+}
+
+pub(crate) fn remove(data_dir: &Path) -> Result<()> {
+    archives(data_dir).try_for_each(|archive| kontiki_files::remove_if_exists(&archive))
+}
+
+fn archives(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(data_dir.join("images")).into_iter().flatten().flatten();
+    let own = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX));
+    own.map(|entry| entry.path())
+}

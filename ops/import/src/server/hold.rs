@@ -1,0 +1,93 @@
+//! Keeps scheduler and controllers from acting while an API server of the old cluster answers. Two
+//! sets of controllers would give the same volumes, addresses and cloud resources to different pods.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use kontiki_api::import::{RECORD_NAME, RECORD_NAMESPACE};
+use kontiki_apiserver::ApiServer;
+use kontiki_base::tasks::{Tasks, leadership::FenceReceiver};
+use kontiki_client::Client;
+use kontiki_pki::Secrets;
+use tokio::sync::watch;
+
+use crate::{
+    connection::{Credentials, Responder},
+    record::Record,
+};
+
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Returns the fence under which the leader's components act. Unless an import is unfinished, that
+/// is `fence` itself. The API server must be ready.
+pub fn held_fence(
+    fence: FenceReceiver,
+    api: &ApiServer,
+    client: Client,
+    secrets: &Secrets,
+    tasks: &Tasks,
+) -> Result<FenceReceiver> {
+    if api.caches().get("", "configmaps", RECORD_NAMESPACE, RECORD_NAME).is_none() {
+        return Ok(fence);
+    }
+    let clients = secrets.cluster.client_authority().unwrap_or_else(|| secrets.cluster.signer());
+    let credentials = Credentials::administrator(&clients, secrets.cluster.roots())?;
+    let (held, receiver) = watch::channel(None);
+    tasks.spawn_permanent("hold for the old cluster", (), move |(), tasks| {
+        let (is_clear_sender, is_clear) = watch::channel(false);
+        let probing = probe(client.clone(), credentials.clone(), is_clear_sender);
+        let passing = pass_on(fence.clone(), is_clear, held.clone());
+        async move {
+            let both = Box::pin(futures::future::join(probing, passing));
+            tasks.shutdown().run_until_cancelled(both).await;
+        }
+    });
+    Ok(receiver)
+}
+
+/// Reports whether no old API server answers, until the move has ended.
+async fn probe(client: Client, credentials: Credentials, is_clear: watch::Sender<bool>) {
+    let mut answering = Vec::new();
+    loop {
+        match Record::find(&client).await {
+            Ok(None) => break,
+            Ok(Some(record)) => {
+                let found =
+                    credentials.find(&record.old_api_servers, Responder::OldApiServer).await;
+                if !found.is_empty() && found != answering {
+                    tracing::warn!(
+                        "scheduler and controllers wait, because the old API server at {} answers; \
+                         run `kontiki import pause` there",
+                        found.join(" and ")
+                    );
+                }
+                answering = found;
+                is_clear.send_replace(answering.is_empty());
+            }
+            Err(error) if error.is::<kontiki_client::Error>() => {
+                tracing::debug!("cannot read the record of the import: {error:#}");
+            }
+            Err(error) => tracing::warn!("scheduler and controllers may be held: {error:#}"),
+        }
+        tokio::time::sleep(PROBE_INTERVAL).await;
+    }
+    is_clear.send_replace(true);
+}
+
+/// Copies each change of the fence, or withholds it.
+async fn pass_on(
+    mut fence: FenceReceiver,
+    mut is_clear: watch::Receiver<bool>,
+    held: watch::Sender<Option<kontiki_base::Fence>>,
+) {
+    loop {
+        let may_act = *is_clear.borrow_and_update();
+        let current = fence.borrow_and_update().filter(|_| may_act);
+        held.send_if_modified(|passed| std::mem::replace(passed, current) != current);
+        tokio::select! { biased;
+            Ok(()) = fence.changed() => {}
+            Ok(()) = is_clear.changed() => {}
+            else => std::future::pending().await,
+        }
+    }
+}
