@@ -56,7 +56,10 @@ pub(super) fn leave(site: &Site, witness: &mut Witness, network: Network) -> Res
     let outcome = site.script(site.worker(), ATTACH, &[&folder]).and_then(|_| {
         // kubeadm refuses the name of a Node that is still ready.
         at_once(&site.lab.hosts()[1..], |host| {
-            site.until("the node joins", || kubeadm::join(site, host, &settings.as_worker))
+            let wait =
+                format!("wait node/{} --for=condition=Ready=Unknown --timeout=4m", host.name());
+            site.kubectl(&wait)?;
+            kubeadm::join(site, host, &settings.as_worker)
         })?;
         if network == Network::Files {
             network.set_up(site)?;

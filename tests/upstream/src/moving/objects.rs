@@ -46,6 +46,10 @@ impl Inventory {
             let name = text(&object["metadata"]["name"]);
             let key = match object["metadata"]["namespace"].as_str() {
                 Some(namespace) => format!("{kind} {namespace}/{name}"),
+                // The name of a volume does not tell whose it is.
+                None if kind == "PersistentVolume" => {
+                    format!("{kind} {name} of {}", text(&object["spec"]["claimRef"]["name"]))
+                }
                 None => format!("{kind} {name}"),
             };
             let mut object = object.clone();

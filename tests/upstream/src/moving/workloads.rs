@@ -101,8 +101,10 @@ fn is_settled(object: &Value) -> bool {
         "Pod" if !object["metadata"]["deletionTimestamp"].is_null() => false,
         "Pod" => has_condition("Ready") || status["phase"] == "Succeeded",
         "Job" => has_condition("Complete"),
+        // A pod on a node that waits counts as misscheduled, because of the node's taint.
         "DaemonSet" => {
-            status["numberReady"] == status["desiredNumberScheduled"] && status["numberReady"] != 0
+            status["numberReady"] == status["desiredNumberScheduled"]
+                && (status["numberReady"] != 0 || status["numberMisscheduled"] != 0)
         }
         _ => status["readyReplicas"] == object["spec"]["replicas"],
     }

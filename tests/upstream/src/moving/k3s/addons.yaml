@@ -58,7 +58,7 @@ metrics-server-service:
 - apiVersion: v1
   kind: Service
   metadata: {name: metrics-server}
-  spec: {selector: {k8s-app: metrics-server}, ports: [{name: https, port: 443}]}
+  spec: {clusterIP: 10.43.0.11, selector: {k8s-app: metrics-server}, ports: [{name: https, port: 443}]}
 rolebindings:
 - apiVersion: rbac.authorization.k8s.io/v1
   kind: ClusterRole
