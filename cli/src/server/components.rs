@@ -34,7 +34,9 @@ pub(super) fn start(
     liveness: &Liveness,
     tasks: &Tasks,
 ) -> Result<()> {
-    let fence = held_fence(store.fence(), api, own_client(api), &prepared.secrets, tasks)?;
+    let data_dir = &config.common.data_dir;
+    let fence =
+        held_fence(store.fence(), api, own_client(api), &prepared.secrets, data_dir, tasks)?;
     let client = |user: &str| Client::in_process(api.for_component(UserInfo::new(user, &[])));
     if !config.disabled.contains(&Component::Scheduler) {
         let service = kontiki_scheduler::Service::new(

@@ -4,6 +4,8 @@
 //! last, and only when all others have left. So the old control plane starts when nothing of Kontiki
 //! runs anywhere.
 
+mod removal;
+
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -18,13 +20,13 @@ use kontiki_routes::paths::MEMBERS_PATH;
 use crate::{
     changes::Digests,
     connection::{NodeAccess, Responder},
-    host, images,
+    host,
     journal::Journal,
     node,
-    old::{Control, Installation, kubelet_folder, routes, runtime},
+    old::{Control, Installation, runtime},
     record::{Nodes, Record},
-    settings, shut_out, steps,
-    systemd::{AGENT, SERVER},
+    steps,
+    systemd::SERVER,
 };
 
 const START_MAX: Duration = Duration::from_secs(300);
@@ -46,7 +48,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let mut journal = Journal::open()?;
     let data_dir = &host::data_dir()?;
     let entries = &journal.entries;
-    ensure!(!entries.has_ended, ENDED);
+    ensure!(!data_dir.join(host::ENDED).exists(), ENDED);
     if entries.first_server.is_none() && entries.takeover.is_none() {
         ensure!(
             State::load(data_dir)?.is_none(),
@@ -68,7 +70,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
         steps::done("Checked that this host can go back.");
     }
     if journal.entries.first_server.is_some() {
-        remove_kontiki(&old, &journal, data_dir).await?;
+        removal::run(&old, &journal, data_dir).await?;
         return start_old_control_plane(&old, journal).await;
     }
     leave(&old, &mut journal, data_dir, arguments.force).await?;
@@ -156,7 +158,7 @@ async fn check_first_server(
         Err(_) => Output.note("All changes of objects since the import are lost."),
     }
     if !arguments.yes {
-        Output.note("This deletes Kontiki's store. The data of volumes is kept.");
+        Output.note("This stops Kontiki and its pods. The data of volumes is kept.");
         reset::ask_to_go_on()?;
     }
     Ok(())
@@ -167,7 +169,8 @@ async fn check_all_have_left(
     own_name: Option<&String>,
     force: bool,
 ) -> Result<()> {
-    let mut staying = Nodes::list(client).await?.taken_over;
+    let nodes = Nodes::list(client).await?;
+    let mut staying = [nodes.half_way, nodes.taken_over].concat();
     staying.retain(|name| Some(name) != own_name);
     ensure!(
         staying.is_empty() || force,
@@ -217,7 +220,7 @@ async fn leave(
         unless_forced(leave_store(control, &access).await)?;
         steps::done("Left the store.");
     }
-    remove_kontiki(old, journal, data_dir).await?;
+    removal::run(old, journal, data_dir).await?;
     if let Some(control) = old.control.as_ref().filter(|_| tells_servers) {
         // A server that was still starting may have joined in between.
         unless_forced(leave_store(control, &access).await)?;
@@ -252,36 +255,6 @@ async fn leave_store(control: &Control, access: &NodeAccess) -> Result<()> {
         Ok(())
     })
     .await
-}
-
-/// Stops Kontiki and its pods, and removes their cgroups, rules, links and files.
-async fn remove_kontiki(old: &Installation, journal: &Journal, data_dir: &Path) -> Result<()> {
-    for unit in [SERVER, AGENT] {
-        if unit.exists().await? {
-            unit.disable_and_stop().await?;
-        }
-    }
-    steps::done("Stopped Kontiki.");
-    // The reset may delete the only `nft` of this host.
-    shut_out::end().await?;
-    images::remove(data_dir)?;
-    // A server that has not run yet would find these copies in the next import.
-    let static_pods = data_dir.join("manifests");
-    for manifest in old.other_static_pods() {
-        kontiki_files::remove_if_exists(
-            &static_pods.join(manifest.file_name().unwrap_or_default()),
-        )?;
-    }
-    reset::for_the_old_cluster(data_dir).await?;
-    steps::done("Removed Kontiki's pods, rules and files.");
-    let replaced = journal.entries.takeover.as_ref().map(|takeover| takeover.routes.as_slice());
-    if let Err(error) = routes::restore(replaced.unwrap_or_default()) {
-        Output.note(&format!("Warning: {error:#}."));
-    }
-    settings::uninstall()?;
-    kubelet_folder::put_back()?;
-    steps::done("Put the old kubelet's folder back.");
-    Ok(())
 }
 
 async fn start_old_control_plane(old: &Installation, journal: Journal) -> Result<()> {

@@ -41,7 +41,7 @@ enum Verb {
     /// Take this node over, which restarts its pods
     Node(node::Arguments),
     /// Let all nodes that wait in `import node --wait` switch at once
-    Switch(Cluster),
+    Switch(finish::SwitchArguments),
     /// Show the nodes that wait, and what going back would lose
     Status(Cluster),
     /// End the move, after which there is no way back but an export
@@ -69,7 +69,7 @@ pub async fn run(arguments: Arguments) -> Result<ExitCode> {
         (None, None) => Box::pin(first_server::run(&choices, &arguments.accept)).await,
         (Some(Verb::Pause), _) => pause::pause().await,
         (Some(Verb::Node(arguments)), _) => Box::pin(node::run(arguments)).await,
-        (Some(Verb::Switch(cluster)), _) => finish::switch(&cluster.connection.open()?).await,
+        (Some(Verb::Switch(arguments)), _) => finish::switch(arguments).await,
         (Some(Verb::Status(cluster)), _) => finish::status(&cluster.connection.open()?).await,
         (Some(Verb::Finish(arguments)), _) => finish::run(arguments).await,
         (Some(Verb::Back(arguments)), _) => Box::pin(back::run(arguments)).await,

@@ -3,7 +3,7 @@
 //! The turning point is the hold on the old API server. Before it, the old cluster may take writes
 //! again, so a second run reads everything anew. After it, the written store is the final state.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use kontiki_api::meta;
@@ -50,12 +50,13 @@ pub(crate) async fn run(choices: &Choices, accepted: &[String]) -> Result<()> {
         "this control node is paused; run `kontiki import` on the one that is not, or here after \
          `kontiki import resume --force`"
     );
+    let data_dir = &host::data_dir()?;
+    let has_started = journal.entries.first_server.as_ref().is_some_and(|first| first.has_started);
     ensure!(
-        !journal.entries.has_ended,
+        !has_started || (data_dir.join("pki").exists() && !data_dir.join(host::ENDED).exists()),
         "this host was imported before; to import another cluster, delete {}",
         journal::FOLDER
     );
-    let data_dir = &host::data_dir()?;
     let credentials = control.key_files.administrator()?;
     let import = Import { old: &old, control, credentials, data_dir, choices, accepted };
     let written = journal.entries.first_server.as_ref().and_then(|first| first.settings.clone());
@@ -63,7 +64,6 @@ pub(crate) async fn run(choices: &Choices, accepted: &[String]) -> Result<()> {
         Some(settings) => settings,
         None => import.write_final_state(&mut journal).await?,
     };
-    let has_started = journal.entries.first_server.as_ref().is_some_and(|first| first.has_started);
     if !has_started {
         import.replace_control_plane(&settings, &mut journal).await?;
     }
@@ -116,12 +116,13 @@ impl Import<'_> {
             "the first server joins nobody; remove `join` and `token` from /etc/kontiki"
         );
         kontiki_host::preflight::check_server(&server)?;
+        host::check_ports(&server, self.old)?;
         let own_name = NodeAccess::load(&self.old.kubelet_kubeconfig)?.name;
         let mut others = announced_api_servers(&client).await?;
         others.extend(control_nodes(&preparation.plan.objects, &own_name, server.api_port));
         // Only an address of this host can be bound.
         others.retain(|address| {
-            let parsed = address.parse::<std::net::SocketAddr>();
+            let parsed = address.parse::<SocketAddr>();
             parsed.is_ok_and(|address| std::net::UdpSocket::bind((address.ip(), 0)).is_err())
         });
         others.sort();
@@ -190,8 +191,10 @@ impl Import<'_> {
             settings::client_cas_path(),
         )?;
         let (server, options) = settings::check_server(&preparation.settings, true)?;
+        // Other servers have to notice if this host goes back while they are off.
+        let own = SocketAddr::new(server.advertised(&server.cluster)?, server.api_port);
         let record = Record {
-            old_api_servers: others,
+            old_api_servers: others.into_iter().chain([own.to_string()]).collect(),
             server_settings: preparation.plan.shared_server_settings.clone(),
             node_settings: preparation.plan.shared_node_settings.clone(),
             pod_network: server.cluster.pod_network,

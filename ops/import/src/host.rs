@@ -3,10 +3,17 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
+use kontiki_config::Server;
 use kontiki_json::Value;
 use kontiki_membership::join::state::{DataDirectory, State};
 
-use crate::systemd::{AGENT, SERVER, Unit};
+use crate::{
+    old::Installation,
+    systemd::{AGENT, SERVER, Unit},
+};
+
+/// The file in the data folder by which a server remembers that it has seen the move end.
+pub(crate) const ENDED: &str = "import-ended";
 
 /// Returns the data folder that the services will use.
 pub(crate) fn data_dir() -> Result<PathBuf> {
@@ -40,5 +47,22 @@ pub(crate) fn unpack_programs(data_dir: &Path) -> Result<()> {
         kontiki_bundle::unpack(data_dir)?;
     }
     kontiki_bundle::select(data_dir, kontiki_bundle::Origin::Bundle);
+    Ok(())
+}
+
+/// Fails if a port of the store belongs to a program that the import will not stop.
+pub(crate) fn check_ports(server: &Server, old: &Installation) -> Result<()> {
+    const OF_ETCD: [u16; 2] = [2379, 2380];
+    for (address, key) in
+        [(server.store_listen(), "store-port"), (server.peer_listen(), "peer-port")]
+    {
+        let will_be_free = old.has_etcd() && OF_ETCD.contains(&address.port());
+        ensure!(
+            will_be_free || std::net::TcpListener::bind(address).is_ok(),
+            "port {} is in use, as by an etcd that runs as a service; set another {key} in \
+             /etc/kontiki/config.yaml of all control nodes",
+            address.port()
+        );
+    }
     Ok(())
 }

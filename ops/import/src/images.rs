@@ -11,61 +11,83 @@ use anyhow::{Result, ensure};
 use k8s_cri::v1 as cri;
 use kontiki_base::{digest::sha256_hex, fs::rename};
 use kontiki_command::output::Output;
+use kontiki_kubelet::runtime::Runtime;
 
 use crate::{
-    old::{Installation, runtime},
+    old::{Installation, kubelet_folder, runtime},
     steps,
     systemd::run,
 };
 
 const PREFIX: &str = "old-runtime-";
-/// The last parts of the names of images that only the old distribution needs.
-const NEEDLESS: [&str; 7] = [
-    "etcd",
-    "kube-apiserver",
-    "kube-controller-manager",
-    "kube-proxy",
-    "kube-scheduler",
-    "mirrored-pause",
-    "pause",
+/// The beginnings of the names of images that only the old distribution needs, unless a pod has them.
+const OF_THE_DISTRIBUTION: [&str; 4] = [
+    "docker.io/rancher/mirrored-pause",
+    "registry.k8s.io/etcd",
+    "registry.k8s.io/kube-",
+    "registry.k8s.io/pause",
 ];
+/// The label by which the pods of the control plane and of kube-proxy are known.
+const OLD_PODS: [(&str, &str); 2] = [("tier", "control-plane"), ("k8s-app", "kube-proxy")];
 /// An image takes room as an archive, as layers, and unpacked.
 const ROOM_PER_BYTE: u64 = 5;
 /// The part of the disk that stays free, well above the threshold of eviction.
 const FREE_PERCENT_MIN: u64 = 20;
 const IMPORT_MAX: Duration = Duration::from_secs(300);
 
-/// Writes an archive for each image that has none yet. Returns the names of those that are left out.
+/// Writes an archive for each image that has none yet. Returns the names of those that are left out
+/// although a pod has them.
 pub(crate) async fn save(old: &Installation, data_dir: &Path) -> Result<Vec<String>> {
     let folder = data_dir.join("images");
     kontiki_files::create_private_directory(&folder)?;
     let runtime = runtime::connect(old).await?;
+    let used = references_in_use(&runtime).await?;
+    let is_among = |image: &cri::Image, references: &[String]| {
+        references
+            .iter()
+            .any(|reference| *reference == image.id || image.repo_digests.contains(reference))
+    };
     let mut images = runtime.list_images(cri::ListImagesRequest::default()).await?.images;
-    let containers = runtime.containers(None).await?;
+    // Any pod could use a copy, so these are pulled again with their pods' credentials.
+    let private = kubelet_folder::private_images();
+    images.retain(|image| !is_among(image, &private));
     // If room runs out, the images in use have come first.
-    images.sort_by_key(|image| !containers.iter().any(|container| container.image_ref == image.id));
+    images.sort_by_key(|image| !is_among(image, &used));
     let disk = rustix::fs::statvfs(&folder)?;
     let reserved = disk.f_blocks * FREE_PERCENT_MIN / 100;
     let mut room = disk.f_bavail.saturating_sub(reserved) * disk.f_frsize;
     let mut left_out = Vec::new();
     for image in &images {
+        let is_used = is_among(image, &used);
         let names: Vec<&String> = image.repo_tags.iter().chain(&image.repo_digests).collect();
-        let Some(name) = names.first().filter(|name| !is_needless(name)) else { continue };
+        let Some(name) = names.first() else { continue };
+        if !is_used && OF_THE_DISTRIBUTION.iter().any(|start| name.starts_with(start)) {
+            continue;
+        }
         let archive = folder.join(format!("{PREFIX}{}.tar", &sha256_hex(&image.id)[..16]));
         let remaining = room.checked_sub(image.size * ROOM_PER_BYTE);
         room = remaining.unwrap_or(room);
-        if !archive.exists()
-            && (remaining.is_none() || export(old, &names, &archive).await.is_err())
-        {
+        let is_saved = archive.exists()
+            || (remaining.is_some() && export(old, &names, &archive).await.is_ok());
+        if is_used && !is_saved {
             left_out.push((*name).clone());
         }
     }
     Ok(left_out)
 }
 
-fn is_needless(name: &str) -> bool {
-    let last = name.rsplit('/').next().unwrap_or(name);
-    NEEDLESS.contains(&last.split([':', '@']).next().unwrap_or(last))
+/// Returns the ids or digests of the images of the pods that move.
+async fn references_in_use(runtime: &Runtime) -> Result<Vec<String>> {
+    let mut moving = runtime.sandboxes(None).await?;
+    moving.retain(|sandbox| {
+        let has_label =
+            |(key, value): &(&str, &str)| sandbox.labels.get(*key).is_some_and(|own| own == value);
+        !OLD_PODS.iter().any(has_label)
+    });
+    let mut containers = runtime.containers(None).await?;
+    containers
+        .retain(|container| moving.iter().any(|sandbox| sandbox.id == container.pod_sandbox_id));
+    Ok(containers.into_iter().map(|container| container.image_ref).collect())
 }
 
 /// Fails if the runtime is no containerd, or has discarded the layers after unpacking them.

@@ -30,8 +30,6 @@ pub(crate) struct Entries {
     pub(crate) takeover: Option<Takeover>,
     /// Whether `back` has passed its checks. Only `back` may go on then.
     pub(crate) is_going_back: bool,
-    /// Whether `finish` has run on this host.
-    pub(crate) has_ended: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]

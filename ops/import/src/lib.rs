@@ -28,6 +28,7 @@ mod journal;
 mod node;
 mod old;
 mod pause;
+mod pods;
 mod preparation;
 mod record;
 mod rehearsal;

@@ -10,7 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use kontiki_api::import::TAKEOVER_PATH;
 use kontiki_command::{output::Output, render::printable};
 use kontiki_host::preflight;
-use kontiki_import_plan::Settings;
+use kontiki_import_plan::{Settings, accept};
 use kontiki_kubeconfig::{API_PORT, with_port};
 use kontiki_membership::{
     agent::enroll,
@@ -24,6 +24,7 @@ use crate::{
     host, images,
     journal::{Journal, Takeover},
     old::{Control, Installation, kubelet_folder, network, routes, runtime},
+    pods::{Hooks, Stopper},
     server::takeover::Reply,
     settings, steps,
     systemd::{AGENT, SERVER, write_file},
@@ -32,6 +33,8 @@ use crate::{
 /// How long the servers may be away, as while the first one restarts for its own takeover.
 pub(crate) const SERVERS_MAX: Duration = Duration::from_secs(120);
 const START_MAX: Duration = Duration::from_secs(300);
+/// For how long a failure to stop the pods is retried.
+const STOP_RETRIES_MAX: Duration = Duration::from_secs(30);
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const TOKEN_LIFETIME: SignedDuration = SignedDuration::from_hours(1);
 
@@ -67,7 +70,8 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
         bail!("the servers would refuse this node: {refusal}");
     }
     host::unpack_programs(data_dir)?;
-    let mut settings = checked_settings(&old, &access, &reply, &arguments.accept, is_first_server)?;
+    let mut settings =
+        checked_settings(&old, &access, &reply, &arguments.accept, is_first_server).await?;
     let mut takeover = match journal.entries.takeover.clone() {
         Some(begun) => Takeover { access: access.clone(), ..begun },
         None => Takeover {
@@ -84,9 +88,9 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     steps::done("Checked this host.");
 
     if !takeover.is_cleared {
+        copy_images(&old, data_dir, &[&arguments.accept[..], &reply.record.accepted].concat())
+            .await?;
         if arguments.wait {
-            // What fails here is tried again, and reported, once the old kubelet has stopped.
-            let _ = images::save(&old, data_dir).await;
             wait_for_switch(&access).await?;
         }
         clear(&old, data_dir, reply.record.pod_network).await?;
@@ -184,7 +188,7 @@ pub(crate) async fn call(access: &NodeAccess, method: Method) -> Result<Reply> {
 }
 
 /// Returns the settings of this host, and fails if it could not run pods with them.
-fn checked_settings(
+async fn checked_settings(
     old: &Installation,
     access: &NodeAccess,
     reply: &Reply,
@@ -195,7 +199,7 @@ fn checked_settings(
         // The import has written and checked them.
         return Ok(Settings::new());
     }
-    let (mut settings, mut findings) = kontiki_import_plan::node_settings(&old.kubelet);
+    let (mut settings, mut findings) = old.node_settings();
     settings.extend(reply.record.node_settings.clone());
     settings.insert("node-name".to_owned(), access.name.as_str().into());
     if let Some(control) = &old.control {
@@ -209,7 +213,14 @@ fn checked_settings(
     }
     kontiki_import_plan::require_accepted(&findings, &[accepted, &reply.record.accepted].concat())?;
     let common = match &old.control {
-        Some(_) => settings::check_server(&settings, true)?.0.common,
+        Some(_) => {
+            let (server, _) = settings::check_server(&settings, true)?;
+            // On a second run, the ports may be Kontiki's own.
+            if !SERVER.is_active().await {
+                host::check_ports(&server, old)?;
+            }
+            server.common
+        }
         None => settings::check_agent(&settings)?,
     };
     preflight::check(&common)?;
@@ -217,35 +228,52 @@ fn checked_settings(
     Ok(settings)
 }
 
+/// Copies the images while the old kubelet still runs, so that a refusal interrupts nothing.
+async fn copy_images(old: &Installation, data_dir: &Path, accepted: &[String]) -> Result<()> {
+    // The lock file marks the folder as Kontiki's, for the way back.
+    if !data_dir.join("lock").exists() {
+        DataDirectory::open(data_dir)?;
+    }
+    let left_out = images::save(old, data_dir).await?;
+    if !left_out.is_empty() {
+        let names = printable(&left_out.join(", "));
+        ensure!(
+            accepted.iter().any(|name| name == accept::IMAGES),
+            "these images of this node's pods cannot be copied, for lack of room or because the \
+             runtime does not give them out: {names}. If they can be pulled, add --accept {}",
+            accept::IMAGES
+        );
+        Output.note(&format!("These images will be pulled: {names}"));
+    }
+    steps::done("Copied the images.");
+    Ok(())
+}
+
 async fn wait_for_switch(access: &NodeAccess) -> Result<()> {
+    let mut reply = call(access, Method::PUT).await?;
     Output.note("Waiting for `kontiki import switch`.");
-    while !call(access, Method::GET).await?.record.may_switch {
+    while !reply.record.may_switch {
         tokio::time::sleep(SWITCH_POLL_INTERVAL).await;
+        reply = call(access, Method::PUT).await?;
     }
     Ok(())
 }
 
 /// Stops the old kubelet and its pods, and takes their folder and their rules out of the way.
 async fn clear(old: &Installation, data_dir: &Path, pod_network: Mode) -> Result<()> {
-    // The lock file marks the folder as Kontiki's, for the way back.
-    if !data_dir.join("lock").exists() {
-        DataDirectory::open(data_dir)?;
-    }
-    old.unit.hold().await?;
+    runtime::hold_kubelet(old).await?;
     steps::done("Stopped the old kubelet.");
-    let left_out = images::save(old, data_dir).await?;
-    if !left_out.is_empty() {
-        let names = printable(&left_out.join(", "));
-        Output.note(&format!("These images cannot be copied, and will be pulled: {names}"));
-    }
+    kubelet_folder::copy_settings(data_dir).await?;
     for manifest in old.other_static_pods() {
         let target = data_dir.join("manifests").join(manifest.file_name().unwrap_or_default());
         let text =
             fs::read(&manifest).with_context(|| format!("cannot read {}", manifest.display()))?;
         write_file(&target, &String::from_utf8_lossy(&text), 0o600)?;
     }
-    steps::done("Copied the images and the static pods.");
-    runtime::stop_pods(old).await?;
+    let runtime = &runtime::connect(old).await?;
+    let stopper = Stopper { runtime, grace: None, hooks: &Hooks::new() };
+    let stop = || stopper.stop_all(Path::new(kubelet_folder::FOLDER));
+    steps::until(STOP_RETRIES_MAX, "cannot stop the pods", stop).await?;
     runtime::stop_own_containerd(old).await?;
     steps::done("Stopped the pods.");
     kubelet_folder::set_aside()?;

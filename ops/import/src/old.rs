@@ -9,12 +9,13 @@ pub(crate) mod kubelet_folder;
 pub(crate) mod network;
 pub(crate) mod routes;
 pub(crate) mod runtime;
-mod words;
+mod runtime_settings;
+mod units;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use kontiki_import_plan::{ControlPlane, Kubelet, Settings};
+use kontiki_import_plan::{ControlPlane, Finding, Kubelet, Settings};
 
 use self::keys::KeyFiles;
 use crate::systemd::Unit;
@@ -29,6 +30,8 @@ pub(crate) struct Installation {
     /// The folder with the manifests of static pods.
     pub(crate) static_pods: PathBuf,
     pub(crate) runtime_socket: PathBuf,
+    /// Describes the settings of the runtime that are not carried over.
+    runtime_settings: Vec<String>,
     /// Set only for k3s.
     pub(crate) k3s: Option<K3s>,
     /// Set on a control node.
@@ -72,6 +75,13 @@ impl Installation {
                  this on a node of such a cluster"
             ),
         }
+    }
+
+    /// Returns what a node carries over from the kubelet, and what it loses.
+    pub(crate) fn node_settings(&self) -> (Settings, Vec<Finding>) {
+        let (settings, mut findings) = kontiki_import_plan::node_settings(&self.kubelet);
+        findings.extend(runtime_settings::finding(&self.runtime_settings));
+        (settings, findings)
     }
 
     pub(crate) fn require_control(&self) -> Result<&Control> {

@@ -36,7 +36,7 @@ impl Preparation {
         let snapshot = snapshot.context("cannot read the old cluster")?;
         let revision = snapshot.revision;
         let mut plan = kontiki_import_plan::plan(snapshot, &control.plane, choices);
-        let (mut settings, node_findings) = kontiki_import_plan::node_settings(&old.kubelet);
+        let (mut settings, node_findings) = old.node_settings();
         plan.findings.extend(node_findings);
         settings.extend(settings::of_server(control)?.0);
         settings.extend(plan.shared_node_settings.clone());

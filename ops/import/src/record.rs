@@ -14,13 +14,15 @@ use kontiki_json::json;
 use kontiki_netproxy::pod_network::Mode;
 use serde::{Deserialize, Serialize};
 
+use crate::connection::is_kontiki;
+
 const KEY: &str = "record.json";
 pub(crate) const HAS_ENDED: &str = "this cluster has no unfinished import";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Record {
-    /// The `host:port` of the old API servers, except the one that the first server replaced.
+    /// The `host:port` of the old API servers.
     pub(crate) old_api_servers: Vec<String>,
     /// The settings that all servers need, besides those of their own old flags.
     pub(crate) server_settings: Settings,
@@ -81,18 +83,33 @@ impl Record {
 }
 
 /// The names of a cluster's nodes, by the kubelet that they run.
+#[derive(Default)]
 pub(crate) struct Nodes {
     pub(crate) waiting: Vec<String>,
+    /// Their old kubelet has stopped, and Kontiki's has not reported yet.
+    pub(crate) half_way: Vec<String>,
     pub(crate) taken_over: Vec<String>,
 }
 
 impl Nodes {
     pub(crate) async fn list(client: &Client) -> Result<Nodes> {
-        let all = client.list::<Node>(&ListOptions::default()).await?.items;
-        let names = |waits: bool| {
-            let chosen = all.iter().filter(|node| awaits_takeover(node) == waits);
-            chosen.map(|node| node.name().to_owned()).collect()
-        };
-        Ok(Nodes { waiting: names(true), taken_over: names(false) })
+        let mut nodes = Nodes::default();
+        for node in client.list::<Node>(&ListOptions::default()).await?.items {
+            let group = if awaits_takeover(&node) {
+                &mut nodes.waiting
+            } else if has_agent(&node) {
+                &mut nodes.taken_over
+            } else {
+                &mut nodes.half_way
+            };
+            group.push(node.name().to_owned());
+        }
+        Ok(nodes)
     }
+}
+
+/// Whether Kontiki's kubelet has reported a node.
+pub(crate) fn has_agent(node: &Node) -> bool {
+    let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+    info.is_some_and(|info| is_kontiki(&info.kubelet_version))
 }

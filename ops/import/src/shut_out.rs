@@ -1,7 +1,9 @@
 //! Shuts all clients out of the old API server, except this command and that server itself.
 //!
 //! Addresses and users cannot tell them apart, since local clients are root too. So a rule of
-//! nftables admits the connections that the two processes have now, and resets all others.
+//! nftables admits the connections that the two processes have now, and resets all others. Where the
+//! server has a cgroup of its own, its new connections are admitted too: k3s reaches each webhook
+//! through its own port.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -27,15 +29,34 @@ pub(crate) async fn begin(ports: &[u16]) -> Result<()> {
     let is_listener = |socket: &&Socket| socket.is_listening && ports.contains(&socket.local_port);
     let listeners: BTreeSet<u64> = sockets.iter().filter(is_listener).map(|s| s.inode).collect();
     let mut admitted = socket_inodes(Path::new("/proc/self"));
+    let mut cgroup = None;
     for process in fs::read_dir("/proc").context("cannot list processes")?.flatten() {
         let inodes = socket_inodes(&process.path());
         if !inodes.is_disjoint(&listeners) {
             admitted.extend(inodes);
+            cgroup = own_cgroup(&process.path());
         }
     }
-    let rules = rules(ports, &sockets, &admitted)?;
-    command::run("nft", &["-f", "-"], &rules).await.context("cannot shut the clients out")?;
+    let load = async |cgroup: Option<&str>| {
+        let rules = rules(ports, &sockets, &admitted, cgroup)?;
+        command::run("nft", &["-f", "-"], &rules).await.context("cannot shut the clients out")
+    };
+    // A kernel may be unable to match cgroups.
+    if cgroup.is_none() || load(cgroup.as_deref()).await.is_err() {
+        load(None).await?;
+    }
     Ok(())
+}
+
+/// Returns the cgroup v2 of a process without its first slash, unless this process is in it too.
+fn own_cgroup(process: &Path) -> Option<String> {
+    let cgroup_of = |process: &Path| {
+        let table = fs::read_to_string(process.join("cgroup")).ok()?;
+        table.lines().find_map(|line| line.strip_prefix("0::/")).map(str::to_owned)
+    };
+    let ours = cgroup_of(Path::new("/proc/self"))?;
+    cgroup_of(process)
+        .filter(|cgroup| !Path::new(&ours).starts_with(cgroup) && !cgroup.contains('"'))
 }
 
 /// Opens the ports again, if they are closed.
@@ -45,7 +66,12 @@ pub(crate) async fn end() -> Result<()> {
     Ok(())
 }
 
-fn rules(ports: &[u16], sockets: &[Socket], admitted: &BTreeSet<u64>) -> Result<String> {
+fn rules(
+    ports: &[u16],
+    sockets: &[Socket],
+    admitted: &BTreeSet<u64>,
+    cgroup: Option<&str>,
+) -> Result<String> {
     let kept = sockets
         .iter()
         .filter(|socket| ports.contains(&socket.remote_port) && admitted.contains(&socket.inode));
@@ -56,12 +82,23 @@ fn rules(ports: &[u16], sockets: &[Socket], admitted: &BTreeSet<u64>) -> Result<
     };
     let kept = list(&mut kept.iter());
     let closed = list(&mut ports.iter());
+    let of_server = cgroup.map(|path| {
+        let level = path.split('/').count();
+        format!("tcp dport {{ {closed} }} socket cgroupv2 level {level} \"{path}\" accept\n")
+    });
+    let of_server = of_server.unwrap_or_default();
+    // Only a packet on its way out is known by the socket that has sent it.
     Ok(format!(
         "table {TABLE} {{\n\
          chain input {{\n\
          type filter hook input priority -200; policy accept;\n\
-         iif lo tcp sport {{ {kept} }} accept\n\
-         tcp dport {{ {closed} }} reject with tcp reset\n\
+         iif != lo tcp dport {{ {closed} }} reject with tcp reset\n\
+         }}\n\
+         chain output {{\n\
+         type filter hook output priority 200; policy accept;\n\
+         tcp sport {{ {kept} }} accept\n\
+         {of_server}\
+         fib daddr type local tcp dport {{ {closed} }} reject with tcp reset\n\
          }}\n}}\n"
     ))
 }
@@ -105,9 +142,9 @@ mod tests {
         let table = fs::read_to_string("/proc/self/net/tcp").unwrap();
         let sockets: Vec<Socket> = parse(&table).collect();
 
-        let text = rules(&[address.port()], &sockets, &admitted).unwrap();
+        let text = rules(&[address.port()], &sockets, &admitted, None).unwrap();
         let kept = format!("tcp sport {{ {} }} accept", own.local_addr().unwrap().port());
         assert!(text.contains(&kept), "{text}");
-        assert!(rules(&[address.port()], &sockets, &BTreeSet::new()).is_err());
+        assert!(rules(&[address.port()], &sockets, &BTreeSet::new(), None).is_err());
     }
 }

@@ -97,7 +97,12 @@ async fn old_kubelet_is_refused_until_its_node_is_taken_over() -> Result<()> {
     kubelet.call(Method::DELETE, TAKEOVER, None).await?;
     expect_refusal(true).await?;
 
+    ensure!(server.kontiki(&["import", "status"])?.success()?.contains("import node`: w1"));
     kubelet.call(Method::POST, TAKEOVER, None).await?;
+    ensure!(finish()?.failure()?.contains("not taken over: w1"), "the node has no agent yet");
+    let report = json!({"status": {"nodeInfo": {"kubeletVersion": kontiki_api::GIT_VERSION}}});
+    let report = Some(("application/merge-patch+json", report.to_vec()));
+    server.client()?.call(Method::PATCH, &format!("{NODE}/status"), report).await?;
     finish()?.success()?;
     ensure!(server.get(VOLUME).await?["spec"]["persistentVolumeReclaimPolicy"] == "Delete");
     let late = kubelet.call(Method::DELETE, TAKEOVER, None).await.map(drop);
@@ -126,12 +131,15 @@ async fn controllers_wait_while_an_old_api_server_answers() -> Result<()> {
         &[json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "new"}})],
     )?;
     let account = "/api/v1/namespaces/new/serviceaccounts/default";
-    let asked_before = old.calls().len();
-    eventually("a later probe", || async {
-        ensure!(old.calls().len() > asked_before + 1);
-        Ok(())
-    })
-    .await?;
+    // The second of these probes begins a whole interval after the namespace was created.
+    old.calls();
+    for _ in 0..2 {
+        let is_probed = || async {
+            ensure!(!old.calls().is_empty());
+            Ok(())
+        };
+        eventually("a probe", is_probed).await?;
+    }
     ensure!(server.get(account).await.is_err(), "a controller has acted");
     ensure!(server.log().contains("run `kontiki import pause` there"));
     status.store(503, Ordering::Relaxed);

@@ -139,6 +139,7 @@ pub(super) fn is_ours(name: &str) -> bool {
         "etcdctl.env",
         "history-erased",
         "images",
+        "import-ended",
         "importing",
         "kubelet",
         linked_settings::RECORD,

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use kontiki_command::render::{printable, some_of};
 
 /// The names for `--accept`.
-pub(crate) mod accept {
+pub mod accept {
     pub(crate) const ADMISSION: &str = "admission";
     pub(crate) const ANONYMOUS: &str = "anonymous";
     pub(crate) const APIS: &str = "apis";
@@ -15,6 +15,7 @@ pub(crate) mod accept {
     pub(crate) const FEATURE_GATES: &str = "feature-gates";
     pub(crate) const FIELDS: &str = "fields";
     pub(crate) const FLAGS: &str = "flags";
+    pub const IMAGES: &str = "images";
     pub(crate) const KUBELET_SETTINGS: &str = "kubelet-settings";
     pub(crate) const LOAD_BALANCER_NODES: &str = "load-balancer-nodes";
     pub(crate) const NETWORK_ENCRYPTION: &str = "network-encryption";
@@ -22,8 +23,9 @@ pub(crate) mod accept {
     pub(crate) const NETWORK_POLICIES: &str = "network-policies";
     pub(crate) const NODE_PORTS: &str = "node-ports";
     pub(crate) const PRIVILEGED: &str = "privileged";
+    pub const RUNTIME_SETTINGS: &str = "runtime-settings";
 
-    pub(super) const ALL: [&str; 17] = [
+    pub(super) const ALL: [&str; 19] = [
         ADMISSION,
         ANONYMOUS,
         APIS,
@@ -34,6 +36,7 @@ pub(crate) mod accept {
         FEATURE_GATES,
         FIELDS,
         FLAGS,
+        IMAGES,
         KUBELET_SETTINGS,
         LOAD_BALANCER_NODES,
         NETWORK_ENCRYPTION,
@@ -41,6 +44,7 @@ pub(crate) mod accept {
         NETWORK_POLICIES,
         NODE_PORTS,
         PRIVILEGED,
+        RUNTIME_SETTINGS,
     ];
 }
 

@@ -23,7 +23,7 @@ mod source;
 mod tests;
 
 pub use check::check;
-pub use findings::{Finding, LeftOut, Severity, require_accepted};
+pub use findings::{Finding, LeftOut, Severity, accept, require_accepted};
 pub use flags::Flags;
 pub use plan::{Choices, Plan, plan};
 pub use read::read;

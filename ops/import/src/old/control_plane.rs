@@ -24,7 +24,6 @@ const ALL: [&str; 4] = [API_SERVER, CONTROLLER_MANAGER, SCHEDULER, ETCD];
 const K3S_WITHOUT_CONTROLLERS: &str = "\
 # Kontiki's import has switched these off. `kontiki import back` or `resume` removes this file.
 disable-controller-manager: true
-disable-helm-controller: true
 disable-scheduler: true
 ";
 
@@ -47,7 +46,7 @@ impl Installation {
                 let settings = format!("{K3S_WITHOUT_CONTROLLERS}disable-apiserver: true\n");
                 self.restart_k3s(k3s, &settings).await
             }
-            Some(_) => self.unit.hold().await,
+            Some(_) => runtime::hold_kubelet(self).await,
             None => self.stop_static_pods(&[CONTROLLER_MANAGER, SCHEDULER, API_SERVER]).await,
         }
     }
@@ -66,10 +65,19 @@ impl Installation {
         }
     }
 
+    /// Whether the import stops an etcd on this host, and so frees its ports.
+    pub(crate) fn has_etcd(&self) -> bool {
+        let folders = [self.static_pods.clone(), paused_folder(&self.static_pods)];
+        match &self.k3s {
+            Some(k3s) => k3s.has_etcd,
+            None => folders.iter().any(|folder| !manifests(folder, &[ETCD]).is_empty()),
+        }
+    }
+
     /// Stops all parts. Kontiki needs the ports of the API server and of etcd.
     pub(crate) async fn stop_control_plane(&self) -> Result<()> {
         if self.k3s.is_some() {
-            return self.unit.hold().await;
+            return runtime::hold_kubelet(self).await;
         }
         // An API server whose etcd is gone takes long to stop.
         self.stop_static_pods(&[CONTROLLER_MANAGER, SCHEDULER, API_SERVER]).await?;

@@ -1,13 +1,9 @@
 //! Finds the files and flags of a node of k3s, as its install script sets it up.
 //!
-//! k3s overwrites its own command line, so the flags are read where it gets them: from its unit's
+//! The flags are read where k3s gets them: from its unit's
 //! variables, its files of settings, and its unit's command line, of which the later ones win.
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use kontiki_api::yaml;
@@ -17,9 +13,11 @@ use kontiki_json::Value;
 use super::{
     Control, Installation, K3s, api_port, at,
     keys::{CaFiles, KeyFiles},
-    kubelet_folder, local_address, words,
+    kubeadm::merge_drop_ins,
+    kubelet_folder, local_address, runtime_settings,
+    units::{self, Service, sorted_files},
 };
-use crate::systemd::{UNITS, Unit};
+use crate::systemd::Unit;
 
 const SERVER: Unit = Unit("k3s");
 const AGENT: Unit = Unit("k3s-agent");
@@ -45,7 +43,8 @@ const SHORT_FLAGS: [(&str, &str); 5] = [
 
 pub(super) fn find(root: &Path) -> Result<Option<Installation>> {
     for unit in [SERVER, AGENT] {
-        let (flags, config) = flags(root, unit)?;
+        let Some(service) = units::read(root, unit)? else { continue };
+        let (flags, config) = flags(root, &service)?;
         let data_dir = at(root, flags.get("data-dir").unwrap_or(DATA_DIR));
         let is_server = data_dir.join("server/tls/server-ca.key").exists();
         let kubelet_kubeconfig = data_dir.join("agent/kubelet.kubeconfig");
@@ -54,7 +53,7 @@ pub(super) fn find(root: &Path) -> Result<Option<Installation>> {
         if !is_this_unit {
             continue;
         }
-        for flag in ["disable-agent", "disable-apiserver", "docker", "rootless"] {
+        for flag in ["disable-agent", "disable-apiserver", "disable-etcd", "docker", "rootless"] {
             ensure!(!flags.is_true(flag), "k3s runs with --{flag} here, which is no known layout");
         }
         let root_dir =
@@ -63,14 +62,17 @@ pub(super) fn find(root: &Path) -> Result<Option<Installation>> {
         let endpoint = flags.get("container-runtime-endpoint");
         let socket = endpoint.unwrap_or("/run/k3s/containerd/containerd.sock");
         let server = flags.get("server").map(|url| kontiki_kubeconfig::with_port(url, 443));
+        let mut kubelet_config = Value::Null;
+        merge_drop_ins(&mut kubelet_config, &data_dir.join("agent/etc/kubelet.conf.d"))?;
         return Ok(Some(Installation {
             unit,
+            runtime_settings: runtime_settings::of_k3s(&data_dir, &service),
             kubelet_kubeconfig,
             further_servers: server.into_iter().collect(),
             static_pods: data_dir.join("agent/pod-manifests"),
             runtime_socket: socket.trim_start_matches("unix://").into(),
             control: is_server.then(|| control(root, &data_dir, &flags)).transpose()?,
-            kubelet: Kubelet { distribution: Distribution::K3s, flags, config: Value::Null },
+            kubelet: Kubelet { distribution: Distribution::K3s, flags, config: kubelet_config },
             k3s: Some(K3s {
                 has_etcd: data_dir.join("server/db/etcd/member").exists(),
                 drop_in: config.with_added_extension("d").join(DROP_IN),
@@ -78,6 +80,11 @@ pub(super) fn find(root: &Path) -> Result<Option<Installation>> {
             }),
         }));
     }
+    ensure!(
+        !at(root, DATA_DIR).join("agent/kubelet.kubeconfig").exists(),
+        "k3s has run here, but not as k3s.service or k3s-agent.service, so its flags are unknown; \
+         give its unit that name"
+    );
     Ok(None)
 }
 
@@ -121,8 +128,9 @@ fn control(root: &Path, data_dir: &Path, flags: &Flags) -> Result<Control> {
 }
 
 /// Returns the flags that a unit gives k3s, and the path of its main file of settings.
-fn flags(root: &Path, unit: Unit) -> Result<(Flags, PathBuf)> {
-    let (command_line, variables) = read_unit(root, unit)?;
+fn flags(root: &Path, service: &Service) -> Result<(Flags, PathBuf)> {
+    let command_line: Vec<String> = service.flags.iter().map(|word| spell_out(word)).collect();
+    let variables = &service.variables;
     let given = Flags::parse(&command_line);
     let mut flags = Flags::default();
     let variable = |name: &str| variables.get(name).filter(|value| !value.is_empty());
@@ -164,45 +172,9 @@ fn overlay(flags: &mut Flags, file: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns the flags in a unit's command line, and its variables.
-fn read_unit(root: &Path, unit: Unit) -> Result<(Vec<String>, BTreeMap<String, String>)> {
-    let main = at(root, UNITS).join(format!("{}.service", unit.0));
-    let drop_ins = sorted_files(&main.with_added_extension("d"), &["conf"]);
-    let mut command_line = Vec::new();
-    let mut variables = BTreeMap::new();
-    let mut environment_files = Vec::new();
-    for file in [main].into_iter().chain(drop_ins) {
-        for (key, value) in words::assignments(&file)? {
-            match key.as_str() {
-                "ExecStart" => command_line = words::split(&value),
-                "Environment" => variables.extend(words::split(&value).iter().filter_map(|word| {
-                    word.split_once('=').map(|(name, text)| (name.to_owned(), text.to_owned()))
-                })),
-                "EnvironmentFile" => {
-                    let path = value.trim_start_matches('-').replace("%N", unit.0);
-                    environment_files.push(at(root, path));
-                }
-                _ => {}
-            }
-        }
-    }
-    variables.extend(words::variables(&environment_files)?);
-    let flags = command_line.iter().skip_while(|word| !word.starts_with('-'));
-    let spelled_out = flags.map(|word| {
-        let (name, value) = word.split_at(word.find('=').unwrap_or(word.len()));
-        let long = SHORT_FLAGS.iter().find(|(short, _)| *short == name);
-        long.map_or_else(|| word.clone(), |(_, long)| format!("{long}{value}"))
-    });
-    Ok((spelled_out.collect(), variables))
-}
-
-fn sorted_files(folder: &Path, extensions: &[&str]) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-    let is_wanted = |path: &PathBuf| {
-        let extension = path.extension().unwrap_or_default();
-        path.is_file() && extensions.iter().any(|wanted| extension.eq_ignore_ascii_case(wanted))
-    };
-    let mut paths: Vec<PathBuf> = paths.filter(is_wanted).collect();
-    paths.sort();
-    paths
+/// Replaces short flags by their long names.
+fn spell_out(word: &str) -> String {
+    let (name, value) = word.split_at(word.find('=').unwrap_or(word.len()));
+    let long = SHORT_FLAGS.iter().find(|(short, _)| *short == name);
+    long.map_or_else(|| word.to_owned(), |(_, long)| format!("{long}{value}"))
 }

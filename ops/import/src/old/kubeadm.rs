@@ -11,10 +11,11 @@ use super::{
     Control, Installation, api_port, at,
     control_plane::{API_SERVER, CONTROLLER_MANAGER, SCHEDULER, paused_folder},
     keys::{CaFiles, KeyFiles},
-    kubelet_folder, local_address, words,
+    kubelet_folder, local_address, runtime_settings, units,
 };
 use crate::systemd::Unit;
 
+const UNIT: Unit = Unit("kubelet");
 const KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";
 
 pub(super) fn find(root: &Path) -> Result<Option<Installation>> {
@@ -31,7 +32,8 @@ pub(super) fn find(root: &Path) -> Result<Option<Installation>> {
     let socket =
         endpoint.unwrap_or("/run/containerd/containerd.sock").trim_start_matches("unix://");
     Ok(Some(Installation {
-        unit: Unit("kubelet"),
+        unit: UNIT,
+        runtime_settings: runtime_settings::of_host(root)?,
         runtime_socket: socket.into(),
         control: control(root, &static_pods)?,
         kubelet,
@@ -43,21 +45,34 @@ pub(super) fn find(root: &Path) -> Result<Option<Installation>> {
 }
 
 fn kubelet(root: &Path) -> Result<Kubelet> {
-    let folder = kubelet_folder::current(root);
-    let files = [
-        folder.join("kubeadm-flags.env"),
-        at(root, "/etc/default/kubelet"),
-        at(root, "/etc/sysconfig/kubelet"),
-    ];
-    let variables = words::variables(&files)?;
-    let lines = ["KUBELET_KUBEADM_ARGS", "KUBELET_EXTRA_ARGS"].map(|name| variables.get(name));
-    let words: Vec<String> =
-        lines.into_iter().flatten().flat_map(|line| words::split(line)).collect();
-    let flags = Flags::parse(&words);
+    let service = units::read(root, UNIT)?;
+    let service = service.context("there is no kubelet.service, and no other layout is known")?;
+    let mut flags = Flags::parse(&service.flags);
     kubelet_folder::check_flag(flags.get("root-dir"))?;
-    let config = read_yaml(&folder.join("config.yaml"))
-        .context("kubeadm keeps the kubelet's settings there, and no other layout is known")?;
+    let file = flags.get("config").context("the kubelet has no --config, as kubeadm gives it")?;
+    let mut config = read_yaml(&kubelet_folder::locate(root, file))?;
+    if let Some(folder) = flags.get("config-dir").filter(|folder| !folder.is_empty()) {
+        merge_drop_ins(&mut config, &kubelet_folder::locate(root, folder))?;
+    }
+    flags.set("config-dir", Vec::new());
     Ok(Kubelet { distribution: Distribution::Kubeadm, flags, config })
+}
+
+/// Merges a kubelet's further files of settings, except the one in which k3s has its defaults.
+pub(super) fn merge_drop_ins(config: &mut Value, folder: &Path) -> Result<()> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    paths.sort();
+    for path in paths {
+        let is_wanted = path.extension().is_some_and(|extension| extension == "conf")
+            && !path.ends_with("00-k3s-defaults.conf");
+        if path.is_dir() && !path.is_symlink() {
+            merge_drop_ins(config, &path)?;
+        } else if is_wanted {
+            kontiki_api::patch::merge(config, &read_yaml(&path)?);
+        }
+    }
+    Ok(())
 }
 
 fn control(root: &Path, static_pods: &Path) -> Result<Option<Control>> {

@@ -9,17 +9,49 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use kontiki_base::fs::rename;
 use kontiki_kubelet::volumes::filesystem::mounts_below;
-use rustix::mount::{UnmountFlags, unmount};
 
 use super::at;
+use crate::{pods::unmount_below, systemd};
 
-const FOLDER: &str = "/var/lib/kubelet";
+pub(crate) const FOLDER: &str = "/var/lib/kubelet";
 pub(crate) const SET_ASIDE: &str = "/var/lib/kubelet.before-kontiki";
 
-/// Returns where the old kubelet's files are now.
-pub(super) fn current(root: &Path) -> PathBuf {
+/// Returns where a file of the old installation is now, which may be in the folder that is set aside.
+pub(super) fn locate(root: &Path, path: &str) -> PathBuf {
     let set_aside = at(root, SET_ASIDE);
-    if set_aside.symlink_metadata().is_ok() { set_aside } else { at(root, FOLDER) }
+    match Path::new(path).strip_prefix(FOLDER) {
+        Ok(inside) if set_aside.symlink_metadata().is_ok() => set_aside.join(inside),
+        _ => at(root, path),
+    }
+}
+
+/// Copies the seccomp profiles and the credentials for registries to Kontiki's kubelet, which has
+/// them at the same paths once it runs.
+pub(crate) async fn copy_settings(data_dir: &Path) -> Result<()> {
+    let target = data_dir.join("kubelet");
+    for name in ["seccomp", "config.json"] {
+        let source = locate(Path::new("/"), &format!("{FOLDER}/{name}"));
+        if source.exists() {
+            kontiki_files::create_private_directory(&target)?;
+            let words = [Path::new("-aLT"), &source, &target.join(name)];
+            systemd::run(Path::new("cp"), &words, "").await?;
+        }
+    }
+    kontiki_files::sync_tree(&target)
+}
+
+/// Returns the ids of the images that a kubelet from 1.35 on has pulled with a pod's credentials, and
+/// gives to no other pod.
+pub(crate) fn private_images() -> Vec<String> {
+    let folder = locate(Path::new("/"), &format!("{FOLDER}/image_manager/pulled"));
+    let private_id = |entry: fs::DirEntry| {
+        let record: serde_json::Value =
+            serde_json::from_slice(&fs::read(entry.path()).ok()?).ok()?;
+        let mut owners = record["credentialMapping"].as_object()?.values();
+        let is_private = owners.any(|owner| owner["nodePodsAccessible"] != true);
+        Some(record["imageRef"].as_str().filter(|_| is_private)?.to_owned())
+    };
+    fs::read_dir(folder).into_iter().flatten().flatten().filter_map(private_id).collect()
 }
 
 pub(super) fn check_flag(root_dir: Option<&str>) -> Result<()> {
@@ -54,17 +86,8 @@ pub(crate) fn set_aside() -> Result<()> {
     }
     let real = fs::canonicalize(FOLDER)?;
     // A volume that stayed mounted would be mounted twice, or be written from two nodes later.
-    for folder in ["pods", "plugins"].map(|name| real.join(name)) {
-        let mut problem = None;
-        for mount in mounts_below(&folder)?.iter().rev() {
-            problem = unmount(&mount.path, UnmountFlags::NOFOLLOW).err().or(problem);
-        }
-        let cause = problem.map(|error| format!(": {error}")).unwrap_or_default();
-        if let Some(left) = mounts_below(&folder)?.first() {
-            let path = left.path.display();
-            anyhow::bail!("cannot unmount {path}{cause}; end what uses it, and run this again");
-        }
-    }
+    unmount_below(&real.join("pods"))?;
+    unmount_below(&real.join("plugins"))?;
     rename(Path::new(FOLDER), Path::new(SET_ASIDE))
         .with_context(|| format!("cannot rename {FOLDER} to {SET_ASIDE}"))
 }

@@ -56,9 +56,20 @@ spec:
     args: [--cluster-signing-cert-file=/pki/ca.crt, --cluster-signing-key-file=/pki/ca.key]
 ";
 
+const KUBELET_DROP_IN: &str = "
+[Service]
+Environment=\"FILES=--config=/var/lib/kubelet/config.yaml --config-dir=/etc/kubelet.d\"
+EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
+EnvironmentFile=-/etc/default/kubelet
+ExecStart=
+ExecStart=/usr/bin/kubelet $FILES $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS
+";
+
 fn kubeadm_host() -> TempDir {
     host(&[
         ("/etc/kubernetes/kubelet.conf", ""),
+        ("/lib/systemd/system/kubelet.service", "[Service]\nExecStart=/usr/bin/kubelet\n"),
+        ("/lib/systemd/system/kubelet.service.d/10-kubeadm.conf", KUBELET_DROP_IN),
         ("/etc/kubernetes/manifests/kube-apiserver.yaml", API_SERVER_POD),
         ("/etc/kubernetes/manifests/kube-apiserver.yaml.bak", API_SERVER_POD),
         ("/etc/kubernetes/manifests/kube-controller-manager.yaml", MANAGER_POD),
@@ -88,11 +99,36 @@ fn kubeadm_has_the_same_flags_with_host_paths_while_it_is_paused() {
 }
 
 #[test]
+fn guards_in_drop_ins_are_carried_over_and_those_of_the_runtime_are_named() {
+    let root = kubeadm_host();
+    let runtimes =
+        "[plugins.cri.containerd.runtimes.runc.options]\n[plugins.cri.registry.mirrors]\n";
+    add(root.path(), &[("/etc/containerd/config.toml", runtimes)]);
+    assert!(Installation::below(root.path()).unwrap().runtime_settings.is_empty());
+    let own = "Environment=LIMIT=500\nExecStart=/bin/kubelet $FILES --pod-max-pids=${LIMIT}\n";
+    add(
+        root.path(),
+        &[
+            ("/etc/systemd/system/kubelet.service.d/20-own.conf", own),
+            ("/etc/kubelet.d/more/1.conf", "seccompDefault: true"),
+            ("/etc/containerd/config.toml", "  [plugins.cri.containerd.runtimes.gvisor]\n"),
+            ("/lib/systemd/system/containerd.service", "Environment=https_proxy=http://u:p@proxy"),
+        ],
+    );
+    let (settings, findings) = Installation::below(root.path()).unwrap().node_settings();
+    let text = crate::settings::render(&settings);
+    assert!(text.contains("pod-max-pids: 500") && text.contains("seccomp-default: true"), "{text}");
+    let expected =
+        "registries or runtimes in /etc/containerd/config.toml, the variable https_proxy.";
+    assert!(findings.last().unwrap().text.ends_with(expected), "{findings:?}");
+}
+
+#[test]
 fn unknown_layouts_are_refused() {
     assert!(refusal(&host(&[])).contains("no other layout is known"));
     let manager = "/etc/kubernetes/manifests/kube-controller-manager.yaml";
     for (file, expected) in [
-        (("/var/lib/rancher/k3s/agent/kubelet.kubeconfig", ""), "both kubeadm and k3s"),
+        (("/var/lib/rancher/k3s/agent/kubelet.kubeconfig", ""), "its flags are unknown"),
         (("/etc/default/kubelet", "KUBELET_EXTRA_ARGS=--root-dir=/srv/k"), "--root-dir /srv/k"),
         ((manager, &MANAGER_POD.replace("/pki/ca.key", "")), "external CA"),
         ((manager, &MANAGER_POD.replace("[kube-controller-manager]", "[sh]")), "directly"),
@@ -138,7 +174,7 @@ fn keys_of_k3s_are_taken_with_older_token_keys_and_without_the_company_root() {
     let [current, older] = [(); 2].map(|()| signing_request().unwrap().1);
     let parameters =
         "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n";
-    let root = host(&[]);
+    let root = host(&[("/etc/systemd/system/k3s.service", "ExecStart=/bin/k3s server")]);
     let tls = at(root.path(), "/var/lib/rancher/k3s/server/tls");
     add(
         &tls,

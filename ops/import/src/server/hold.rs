@@ -1,7 +1,10 @@
 //! Keeps scheduler and controllers from acting while an API server of the old cluster answers. Two
 //! sets of controllers would give the same volumes, addresses and cloud resources to different pods.
 
-use std::time::Duration;
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::Result;
 use kontiki_api::import::{RECORD_NAME, RECORD_NAMESPACE};
@@ -13,6 +16,7 @@ use tokio::sync::watch;
 
 use crate::{
     connection::{Credentials, Responder},
+    host,
     record::Record,
 };
 
@@ -25,6 +29,7 @@ pub fn held_fence(
     api: &ApiServer,
     client: Client,
     secrets: &Secrets,
+    data_dir: &Path,
     tasks: &Tasks,
 ) -> Result<FenceReceiver> {
     if api.caches().get("", "configmaps", RECORD_NAMESPACE, RECORD_NAME).is_none() {
@@ -32,10 +37,11 @@ pub fn held_fence(
     }
     let clients = secrets.cluster.client_authority().unwrap_or_else(|| secrets.cluster.signer());
     let credentials = Credentials::administrator(&clients, secrets.cluster.roots())?;
+    let marker = data_dir.join(host::ENDED);
     let (held, receiver) = watch::channel(None);
     tasks.spawn_permanent("hold for the old cluster", (), move |(), tasks| {
         let (is_clear_sender, is_clear) = watch::channel(false);
-        let probing = probe(client.clone(), credentials.clone(), is_clear_sender);
+        let probing = probe(client.clone(), credentials.clone(), is_clear_sender, marker.clone());
         let passing = pass_on(fence.clone(), is_clear, held.clone());
         async move {
             let both = Box::pin(futures::future::join(probing, passing));
@@ -46,11 +52,16 @@ pub fn held_fence(
 }
 
 /// Reports whether no old API server answers, until the move has ended.
-async fn probe(client: Client, credentials: Credentials, is_clear: watch::Sender<bool>) {
+async fn probe(
+    client: Client,
+    credentials: Credentials,
+    is_clear: watch::Sender<bool>,
+    marker: PathBuf,
+) {
     let mut answering = Vec::new();
     loop {
         match Record::find(&client).await {
-            Ok(None) => break,
+            Ok(None | Some(Record { is_finishing: true, .. })) => break,
             Ok(Some(record)) => {
                 let found =
                     credentials.find(&record.old_api_servers, Responder::OldApiServer).await;
@@ -72,6 +83,10 @@ async fn probe(client: Client, credentials: Credentials, is_clear: watch::Sender
         tokio::time::sleep(PROBE_INTERVAL).await;
     }
     is_clear.send_replace(true);
+    // With this file, `import back --force` refuses also while no server answers.
+    if let Err(error) = kontiki_files::write_private(&marker, "") {
+        tracing::warn!("cannot note that the move has ended: {error:#}");
+    }
 }
 
 /// Copies each change of the fence, or withholds it.

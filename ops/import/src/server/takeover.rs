@@ -24,10 +24,12 @@ use kontiki_membership::{
 use kontiki_routes::{Handler, HandlerResult, Route, calling_node};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    connection::is_kontiki,
-    record::{HAS_ENDED, Record},
-};
+use crate::record::{HAS_ENDED, Record, has_agent};
+
+/// The namespace of the Leases of nodes.
+pub(crate) const LEASES: &str = "kube-node-lease";
+/// The holder of a node's Lease while `kontiki import node --wait` waits on that node.
+pub(crate) const READY_TO_SWITCH: &str = "kontiki-import";
 
 /// What a node learns with each request.
 #[derive(Serialize, Deserialize)]
@@ -65,10 +67,14 @@ impl Handler for Takeovers {
                 Method::POST if awaits_takeover(node) => {
                     self.take_over(node).await.map_err(failed)?
                 }
+                Method::PUT if awaits_takeover(node) => {
+                    self.renew_lease(name, READY_TO_SWITCH).await.map_err(failed)?;
+                }
                 Method::DELETE => self.hand_back(node).await.map_err(failed)?,
                 _ => {}
             }
         }
+        let has_agent = node.as_ref().is_some_and(has_agent);
         let node = node.unwrap_or_default().to_value();
         let status = &node["status"];
         let addresses = status["addresses"].as_array().into_iter().flatten();
@@ -80,7 +86,7 @@ impl Handler for Takeovers {
             servers: servers(&self.operations.store.members()),
             refusal: self.operations.check_agent(name, &addresses, source_address(request)).err(),
             addresses,
-            has_agent: status["nodeInfo"]["kubeletVersion"].as_str().is_some_and(is_kontiki),
+            has_agent,
         })
     }
 }
@@ -96,19 +102,22 @@ impl Takeovers {
             self.client.delete::<Pod>(&ObjectKey::from_object(&pod), &at_once).await?;
         }
         // Without a renewal, the node would count as lost before its agent has started.
-        let renewal = json!({"spec": {"renewTime": meta::micro_time(jiff::Timestamp::now())}});
-        let lease = ObjectKey::new("kube-node-lease", name);
-        if let Err(error) = self.client.patch::<Lease>(&lease, Patch::Merge(renewal)).await
-            && !error.is_not_found()
-        {
-            return Err(error.into());
-        }
+        self.renew_lease(name, name).await?;
         let mut updated = node.clone();
         let taints = updated.spec.get_or_insert_default().taints.get_or_insert_default();
         taints.retain(|taint| taint.key != AWAITING_TAINT);
         self.client.update(&updated).await?;
         tracing::info!("node {name:?} is taken over");
         Ok(())
+    }
+
+    async fn renew_lease(&self, node: &str, holder: &str) -> anyhow::Result<()> {
+        let now = meta::micro_time(jiff::Timestamp::now());
+        let renewal = Patch::Merge(json!({"spec": {"holderIdentity": holder, "renewTime": now}}));
+        match self.client.patch::<Lease>(&ObjectKey::new(LEASES, node), renewal).await {
+            Err(error) if !error.is_not_found() => Err(error.into()),
+            _ => Ok(()),
+        }
     }
 
     async fn hand_back(&self, node: &Node) -> anyhow::Result<()> {

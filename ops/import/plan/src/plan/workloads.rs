@@ -201,6 +201,17 @@ fn volumes(snapshot: &Snapshot) -> Vec<Finding> {
             "After the move, `kontiki volume adopt CLAIM` makes one a volume of Kontiki.",
         )
     }));
+    let drivers = snapshot
+        .all("persistentvolumes")
+        .filter_map(|volume| volume["spec"]["csi"]["driver"].as_str());
+    findings.extend(listed(drivers).map(|names| {
+        Finding::note(
+            format!(
+                "If the storage of these drivers runs in pods, it stops with their nodes: {names}."
+            ),
+            "Then move the nodes one by one, or first stop the pods that use its volumes.",
+        )
+    }));
     let has_default = snapshot.all("storageclasses").any(|class| {
         let mut marks = kontiki_api::default_class::STORAGE_MARKS.into_iter();
         marks.any(|mark| meta::annotation(class, mark) == Some("true"))

@@ -18,7 +18,7 @@ pub(super) fn findings(k3s: &Flags) -> Vec<Finding> {
             "Make sure that you can do without them.",
         ));
     }
-    for flag in ["disable-agent", "disable-apiserver", "docker", "rootless"] {
+    for flag in ["disable-agent", "disable-apiserver", "disable-etcd", "docker", "rootless"] {
         if k3s.is_true(flag) {
             findings.push(Finding::blocker(
                 format!("k3s runs with --{flag}, and such a host cannot be taken over."),
