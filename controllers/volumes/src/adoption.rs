@@ -2,18 +2,50 @@
 //!
 //! Each direction is one write. In between, the volume's source keeps new pods waiting.
 
+pub(crate) mod checks;
+
+use std::time::Duration;
+
 use anyhow::{Context, Result, bail, ensure};
-use k8s_openapi::api::core::v1::{HostPathVolumeSource, Node, PersistentVolume};
+use k8s_openapi::api::core::v1::{HostPathVolumeSource, Node, PersistentVolume, Pod};
 use kontiki_api::{
-    Object,
+    Object, PodReferences,
     local_volumes::{FINALIZER, NODE_LABEL, PROVISIONED_BY, PROVISIONER, READY, READY_ANNOTATION},
 };
 use kontiki_transfer::state::{ADOPTED_FROM, Folder, MOVE, PROGRESS, SOURCE, Source};
+use serde::{Deserialize, Serialize};
 
-use crate::objects::{self, stored};
+use crate::{
+    moves::pods,
+    objects::{self, stored},
+};
 
 /// The finalizer of external provisioners, which they remove only from their own volumes.
 const FOREIGN_FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
+
+/// How long a node may measure a folder, be unreachable, or wait for pods that nobody evicts.
+const SILENCE_MAX: Duration = Duration::from_secs(300);
+
+/// The annotation [`ADOPTED_FROM`], of which a node reads only the folder.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Adoption {
+    #[serde(flatten)]
+    pub folder: Folder,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_be_empty: bool,
+    /// The size of the files as the node has last reported it, once the copy is complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied_bytes: Option<u64>,
+}
+
+/// Returns how long the node may copy nothing before the adoption is given up. `pods` are those
+/// of the claim's namespace, and get their time to stop.
+pub(crate) fn silence_max(claim: &str, pods: &[Pod]) -> Duration {
+    let is_user =
+        |pod: &&Pod| PodReferences::for_volumes(pod).persistent_volume_claims.contains(claim);
+    SILENCE_MAX + pods.iter().filter(is_user).map(pods::grace_period).max().unwrap_or_default()
+}
 
 /// Returns whether a volume still waits for the data of its former folder.
 pub(crate) fn is_under_way(volume: &PersistentVolume) -> bool {
@@ -21,7 +53,11 @@ pub(crate) fn is_under_way(volume: &PersistentVolume) -> bool {
 }
 
 /// Returns the volume as a local one that waits for the data of its folder.
-pub(crate) fn adopted(volume: &PersistentVolume, nodes: &[Node]) -> Result<PersistentVolume> {
+pub(crate) fn adopted(
+    volume: &PersistentVolume,
+    nodes: &[Node],
+    may_be_empty: bool,
+) -> Result<PersistentVolume> {
     let spec = volume.spec.clone().unwrap_or_default();
     ensure!(!volume.is_deleting(), "it is being deleted");
     ensure!(objects::volume_mode(volume) == "Filesystem", "it is a block device");
@@ -37,8 +73,10 @@ pub(crate) fn adopted(volume: &PersistentVolume, nodes: &[Node]) -> Result<Persi
     let [node] = selected[..] else {
         bail!("its node affinity selects {} nodes, and has to select one", selected.len());
     };
+    objects::check_ready(node)?;
     let provisioner = volume.annotation(PROVISIONED_BY).map(str::to_owned);
     let folder = Folder { node: node.name().to_owned(), path, host_path_type, provisioner };
+    let adoption = Adoption { folder, may_be_empty, copied_bytes: None };
     let attempt = volume.metadata.resource_version.as_deref().unwrap_or_default().parse()?;
 
     let mut adopted = volume.clone();
@@ -47,7 +85,7 @@ pub(crate) fn adopted(volume: &PersistentVolume, nodes: &[Node]) -> Result<Persi
     let annotations = adopted.metadata.annotations.get_or_insert_default();
     annotations.remove(PROGRESS);
     for (key, value) in [
-        (ADOPTED_FROM, serde_json::to_string(&folder)?),
+        (ADOPTED_FROM, serde_json::to_string(&adoption)?),
         (PROVISIONED_BY, PROVISIONER.to_owned()),
         // No kubelet makes an empty image for a volume that counts as made.
         (READY_ANNOTATION, READY.to_owned()),
@@ -92,13 +130,14 @@ mod tests {
     use super::*;
 
     fn nodes() -> [Node; 2] {
-        ["n1", "n2"].map(|name| {
+        [("n1", "Unknown"), ("n2", "True")].map(|(name, ready)| {
             let metadata = json!({
                 "name": name,
                 "labels": {"kubernetes.io/hostname": name},
                 "annotations": {DIRECTORY_ANNOTATION: "/data"},
             });
-            Node::from_value(json!({"metadata": metadata})).unwrap()
+            let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+            Node::from_value(json!({"metadata": metadata, "status": status})).unwrap()
         })
     }
 
@@ -122,7 +161,7 @@ mod tests {
             json!({"hostPath": {"path": "/old", "type": "DirectoryOrCreate"}}),
         ] {
             let before = volume(spec, &["n2"]);
-            let mut after = adopted(&before, &nodes()).unwrap();
+            let mut after = adopted(&before, &nodes(), true).unwrap();
             assert_eq!(objects::node_of(&after), Some("n2"));
             assert_eq!(after.annotation(SOURCE), Some(r#"{"folder":7}"#));
             assert_eq!(after.to_value()["spec"]["local"]["path"], "/data/pvc-1");
@@ -133,15 +172,16 @@ mod tests {
     }
 
     #[test]
-    fn only_a_folder_of_one_node_is_adopted() {
+    fn only_a_folder_of_one_ready_node_is_adopted() {
         let local = json!({"local": {"path": "/old"}});
         for (spec, selected, expected) in [
             (local.clone(), &["n1", "n2"][..], "selects 2 nodes"),
+            (local.clone(), &["n1"], "node n1 is not ready"),
             (local, &["n3"], "selects 0 nodes"),
             (json!({"local": {"path": "/dev/sdb"}, "volumeMode": "Block"}), &["n1"], "block"),
             (json!({"nfs": {"server": "a", "path": "/b"}}), &["n1"], "neither"),
         ] {
-            let error = adopted(&volume(spec, selected), &nodes()).unwrap_err().to_string();
+            let error = adopted(&volume(spec, selected), &nodes(), false).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

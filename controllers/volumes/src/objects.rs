@@ -186,14 +186,19 @@ pub fn choose_node<'a>(
     })
 }
 
+pub(crate) fn check_ready(node: &Node) -> Result<()> {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let is_ready =
+        conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
+    ensure!(is_ready && !taints::is_unreachable(node), "node {} is not ready", node.name());
+    Ok(())
+}
+
 /// Fails unless the node can get a volume, and its labels and taints admit these pods.
 pub fn check_node(node: &Node, pods: &[PodSpec]) -> Result<()> {
     let name = node.name();
     let spec = node.spec.clone().unwrap_or_default();
-    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
-    let is_ready =
-        conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True");
-    ensure!(is_ready && !taints::is_unreachable(node), "node {name} is not ready");
+    check_ready(node)?;
     ensure!(spec.unschedulable != Some(true), "node {name} is cordoned");
     directory(node)?;
     for pod in pods {

@@ -1,8 +1,10 @@
 //! `kontiki volume adopt`: a folder of a node, as local-path makes them, becomes a local volume.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use kontiki_api::{
     Object,
     import::{RECORD_NAME, RECORD_NAMESPACE},
@@ -12,19 +14,23 @@ use kontiki_command::{
     render::printable,
     session::{ConnectionArguments, Session},
 };
-use kontiki_transfer::state::{ADOPTED_FROM, Activity, Folder, PROGRESS};
+use kontiki_transfer::state::{ADOPTED_FROM, Activity, Folder, PROGRESS, size_text};
+use tokio::{sync::watch, time::timeout};
 
 use super::{
     CONFLICTS_MAX, bound_volume,
     copies::{self, users},
 };
 use crate::{
-    adoption::{self, is_under_way},
-    moves::pods,
+    adoption::{self, Adoption, checks, is_under_way},
+    moves::pods::{self, Replacement},
     objects::{data_node, stored},
     progress,
     writes::Write,
 };
+
+/// The command gives up this much later than the leader, which knows the reason better.
+const LEADER_HEAD_START: Duration = Duration::from_secs(60);
 
 #[derive(Args, Debug)]
 pub struct Adopt {
@@ -32,9 +38,12 @@ pub struct Adopt {
     connection: ConnectionArguments,
     /// Name of the PersistentVolumeClaim
     claim: String,
-    /// Also evict pods without a controller, which nothing replaces
+    /// Go on although pods have no controller, get an fsGroup, or write the folder as a hostPath
     #[arg(long, conflicts_with = "cancel")]
     force: bool,
+    /// Also adopt a folder without files
+    #[arg(long, conflicts_with = "cancel")]
+    allow_empty: bool,
     /// Give up an adoption that is under way
     #[arg(long)]
     cancel: bool,
@@ -55,15 +64,11 @@ impl Adopt {
             let begun = Box::pin(self.begin(client, &claim, &volume)).await;
             begun.with_context(|| format!("cannot adopt volume {name}"))?;
         }
-        // A node that reports progress has found the folder, and room for its copy.
-        progress::follow(client, name, |volume| !is_under_way(volume) || copied(volume).is_some())
-            .await?;
-        if let Err(error) = Box::pin(self.evict(&session, &key, name)).await
+        if let Err(error) = Box::pin(self.await_copy(&session, &key, name)).await
             && give_back(client, name).await?
         {
             return Err(error.context(format!("claim {key} keeps its folder")));
         }
-        progress::follow(client, name, |volume| !is_under_way(volume)).await?;
         report(&session, &key, &client.get::<PersistentVolume>("", name).await?)
     }
 
@@ -85,12 +90,38 @@ impl Adopt {
         );
         ensure!(!claim.is_deleting(), "its claim is being deleted");
         let nodes = client.list::<Node>(&ListOptions::default()).await?.items;
-        let adopted = adoption::adopted(volume, &nodes)?;
+        let adopted = adoption::adopted(volume, &nodes, self.allow_empty)?;
+        let folder: Folder = stored(&adopted, ADOPTED_FROM).context("it has no folder")?;
+        let node =
+            nodes.iter().find(|node| node.name() == folder.node).context("it has no node")?;
+        let mut others = client.list::<PersistentVolume>(&ListOptions::default()).await?.items;
+        others.retain(|other| other.name() != volume.name());
+        checks::no_other_volume(&folder, node, &others)?;
         let users = users(client, &ObjectKey::from_object(claim)).await?;
-        pods::check_evictable(client, &users, self.force).await?;
+        if !self.force {
+            let fields = format!(
+                "status.phase!=Succeeded,status.phase!=Failed,spec.nodeName={}",
+                folder.node
+            );
+            let neighbours = client.list::<Pod>(&ListOptions::default().fields(&fields)).await?;
+            checks::no_other_writer(&folder, &neighbours.items)?;
+            checks::no_new_group(&folder, &users)?;
+        }
+        pods::check_replaceable(client, &users, self.force, Replacement::OnTheSameNode).await?;
         let is_written = Write::replace(&adopted).send(client).await?;
         ensure!(is_written, "it has just changed; run the command again");
         Ok(())
+    }
+
+    async fn await_copy(&self, session: &Session, claim: &ObjectKey, name: &str) -> Result<()> {
+        let client = &session.client;
+        let pods = client.list::<Pod>(&ListOptions::namespace(&claim.namespace)).await?.items;
+        let limit = adoption::silence_max(&claim.name, &pods) + LEADER_HEAD_START;
+        // A node that reports progress has found the folder, and room for its copy.
+        follow(client, name, limit, |volume| !is_under_way(volume) || copied(volume).is_some())
+            .await?;
+        self.evict(session, claim, name).await?;
+        follow(client, name, limit, |volume| !is_under_way(volume)).await
     }
 
     /// Evicts the pods that may still have the folder.
@@ -101,7 +132,29 @@ impl Adopt {
         if !is_under_way(&volume) || copied(&volume).is_some_and(|bytes| bytes > 0) {
             return Ok(());
         }
-        copies::evict(session, &users, self.force).await
+        pods::check_replaceable(&session.client, &users, self.force, Replacement::OnTheSameNode)
+            .await?;
+        copies::evict_checked(session, &users).await
+    }
+}
+
+/// Prints the progress until the volume `is_done`, and fails if it does not change for `limit`.
+async fn follow(
+    client: &Client,
+    name: &str,
+    limit: Duration,
+    is_done: fn(&PersistentVolume) -> bool,
+) -> Result<()> {
+    let (versions, mut changes) = watch::channel(None);
+    let following = progress::follow(client, name, |volume| {
+        let version = &volume.metadata.resource_version;
+        versions.send_if_modified(|known| std::mem::replace(known, version.clone()) != *version);
+        is_done(volume)
+    });
+    let silence = async { while let Ok(Ok(())) = timeout(limit, changes.changed()).await {} };
+    tokio::select! { biased;
+        outcome = following => outcome,
+        () = silence => bail!("nothing has happened for {limit:?}; the leader may be busy with other copies"),
     }
 }
 
@@ -136,7 +189,26 @@ fn report(session: &Session, claim: &ObjectKey, volume: &PersistentVolume) -> Re
     session.output.line(&format!(
         "claim {claim} has a volume of Kontiki on node {node}, which holds at most {capacity}"
     ))?;
-    let Some(Folder { node, path, .. }) = stored(volume, ADOPTED_FROM) else { return Ok(()) };
-    let text = format!("{path} on node {node} is no longer used; delete it when you need no copy");
-    session.output.line(&printable(&text))
+    let Some(adoption) = stored::<Adoption>(volume, ADOPTED_FROM) else { return Ok(()) };
+    let Folder { node, path, .. } = adoption.folder;
+    let amount = adoption.copied_bytes.map_or("the files".to_owned(), size_text);
+    session.output.line(&printable(&format!(
+        "copied {amount} from {path} on node {node}; delete that folder once you have checked the data"
+    )))?;
+    session.output.line(
+        "Back up the cluster now: with an older backup or export, pods would use the old folder again.",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fake::Fake;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_command_does_not_wait_for_ever() {
+        let fake = Fake::new();
+        let outcome = follow(&fake.client(), "v", Duration::from_secs(5), |_| false).await;
+        assert!(outcome.unwrap_err().to_string().contains("nothing has happened for 5s"));
+    }
 }

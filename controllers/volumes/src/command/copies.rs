@@ -61,6 +61,11 @@ pub(super) async fn users(client: &Client, claim: &ObjectKey) -> Result<Vec<Pod>
 /// Evicts the pods, unless one of them may not be evicted.
 pub(super) async fn evict(session: &Session, users: &[Pod], force: bool) -> Result<()> {
     pods::check_evictable(&session.client, users, force).await?;
+    evict_checked(session, users).await
+}
+
+/// Evicts pods that the caller has found evictable.
+pub(super) async fn evict_checked(session: &Session, users: &[Pod]) -> Result<()> {
     for pod in users {
         pods::evict(&session.client, pod, false).await?;
         session.output.line(&format!("pod {} evicted", ObjectKey::from_object(pod)))?;

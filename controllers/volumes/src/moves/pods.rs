@@ -1,5 +1,7 @@
 //! The pods that use a group of moving volumes.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
@@ -45,11 +47,27 @@ pub(super) async fn check(client: &Client, group: &[Moving], pods: &[Pod]) -> Re
 
 /// With `force`, pods without a controller pass too.
 pub(crate) async fn check_evictable(client: &Client, pods: &[Pod], force: bool) -> Result<()> {
+    check_replaceable(client, pods, force, Replacement::OnAnotherNode).await
+}
+
+/// Where the pod that replaces an evicted one has to run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Replacement {
+    OnAnotherNode,
+    OnTheSameNode,
+}
+
+pub(crate) async fn check_replaceable(
+    client: &Client,
+    pods: &[Pod],
+    force: bool,
+    replacement: Replacement,
+) -> Result<()> {
     for pod in pods {
         if pod.is_deleting() || pod.spec.as_ref().is_none_or(|spec| spec.node_name.is_none()) {
             continue;
         }
-        if let Some(reason) = obstacle(client, pod, force).await? {
+        if let Some(reason) = obstacle(client, pod, force, replacement).await? {
             return Err(
                 MoveRejected(format!("pod {} {reason}", ObjectKey::from_object(pod))).into()
             );
@@ -59,12 +77,20 @@ pub(crate) async fn check_evictable(client: &Client, pods: &[Pod], force: bool) 
     Ok(())
 }
 
-async fn obstacle(client: &Client, pod: &Pod, force: bool) -> Result<Option<&'static str>> {
+async fn obstacle(
+    client: &Client,
+    pod: &Pod,
+    force: bool,
+    replacement: Replacement,
+) -> Result<Option<&'static str>> {
     let owners = pod.metadata.owner_references.as_deref().unwrap_or_default();
     let owner = owners.iter().find(|owner| owner.controller == Some(true));
     let Some(owner) = owner else {
         return Ok((!force).then_some("has no controller (--force deletes it for good)"));
     };
+    if replacement == Replacement::OnTheSameNode {
+        return Ok(None);
+    }
     let (group, resource) = match (owner.api_version.as_str(), owner.kind.as_str()) {
         ("apps/v1", "ReplicaSet") => ("/apis/apps/v1", "replicasets"),
         ("apps/v1", "StatefulSet") => ("/apis/apps/v1", "statefulsets"),
@@ -76,6 +102,11 @@ async fn obstacle(client: &Client, pod: &Pod, force: bool) -> Result<Option<&'st
     let owner: Value = serde_json::from_slice(&client.call(Method::GET, &uri, None).await?.body)?;
     let is_pinned = owner["spec"]["template"]["spec"]["nodeName"].as_str().is_some();
     Ok(is_pinned.then_some("cannot run on another node: remove nodeName from its template"))
+}
+
+pub(crate) fn grace_period(pod: &Pod) -> Duration {
+    let seconds = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
+    Duration::from_secs(seconds.unwrap_or(0).unsigned_abs())
 }
 
 pub(super) async fn evict_from(client: &Client, group: &[Moving], node: &str) -> Result<()> {
@@ -118,5 +149,28 @@ pub(crate) fn unless_gone<T>(outcome: Result<T, Error>) -> Result<(), Error> {
     match outcome {
         Err(error) if error.is_not_found() || error.is_conflict() => Ok(()),
         outcome => outcome.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::apps::v1::ReplicaSet;
+
+    use super::*;
+    use crate::fake::Fake;
+
+    #[tokio::test]
+    async fn a_node_name_in_the_template_hinders_only_a_change_of_node() {
+        let fake = Fake::new();
+        fake.set::<ReplicaSet>("db", &json!({"spec": {"template": {"spec": {"nodeName": "n1"}}}}));
+        let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "db", "uid": "db", "controller": true});
+        let metadata = json!({"namespace": "shop", "name": "db-a", "ownerReferences": [owner]});
+        let pod = Pod::from_value(json!({"metadata": metadata})).unwrap();
+        for (replacement, is_hindered) in
+            [(Replacement::OnAnotherNode, true), (Replacement::OnTheSameNode, false)]
+        {
+            let found = obstacle(&fake.client(), &pod, false, replacement).await.unwrap();
+            assert_eq!(found.is_some(), is_hindered);
+        }
     }
 }

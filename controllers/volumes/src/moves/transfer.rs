@@ -4,7 +4,7 @@ use std::{convert::Infallible, time::Duration};
 
 use anyhow::{Result, ensure};
 use futures::future::{FutureExt, try_join_all};
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kontiki_client::ObjectKey;
 use kontiki_transfer::{
     File, Progress, Task,
@@ -120,7 +120,7 @@ impl Attempt<'_> {
         pods::evict_from(client, group, &from).await?;
         self.barrier.wait().await;
         self.progressed.send_replace(Instant::now());
-        let limit = STALLED_MAX + pods.iter().map(grace_period).max().unwrap_or_default();
+        let limit = STALLED_MAX + pods.iter().map(pods::grace_period).max().unwrap_or_default();
         loop {
             sleep(CHECK_INTERVAL).await;
             let stalled = self.progressed.borrow().elapsed();
@@ -132,11 +132,6 @@ impl Attempt<'_> {
             pods::evict_from(client, group, &from).await?;
         }
     }
-}
-
-fn grace_period(pod: &Pod) -> Duration {
-    let seconds = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
-    Duration::from_secs(seconds.unwrap_or(0).unsigned_abs())
 }
 
 async fn cancelled(cx: &Context, group: &[Moving]) {

@@ -1,0 +1,157 @@
+//! The reasons not to adopt a folder that other objects show. Pure.
+
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodSpec, VolumeMount};
+use kontiki_api::Object;
+use kontiki_client::ObjectKey;
+use kontiki_transfer::state::Folder;
+
+use crate::objects;
+
+/// The beginning of the names of the pods with which local-path makes and deletes folders.
+const HELPER_PREFIX: &str = "helper-pod-";
+
+/// Fails if another volume has files of the folder. Its pods would go on writing the old ones.
+pub(crate) fn no_other_volume(
+    folder: &Folder,
+    node: &Node,
+    others: &[PersistentVolume],
+) -> Result<()> {
+    for other in others {
+        let Some(spec) = &other.spec else { continue };
+        let local = spec.local.as_ref().map(|local| &local.path);
+        let Some(path) = local.or(spec.host_path.as_ref().map(|host| &host.path)) else { continue };
+        let required = spec.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref());
+        ensure!(
+            !(overlaps(folder, Path::new(path)) && objects::selects(required, node)),
+            "it shares files with volume {}, which has {path:?} on node {}; delete that volume \
+             first, with the reclaim policy Retain",
+            other.name(),
+            folder.node
+        );
+    }
+    Ok(())
+}
+
+/// Fails if one of the node's pods can write files of the folder through a `hostPath` of its own.
+pub(crate) fn no_other_writer(folder: &Folder, pods: &[Pod]) -> Result<()> {
+    for pod in pods {
+        let Some(spec) = &pod.spec else { continue };
+        for mount in mounts(spec).filter(|mount| mount.read_only != Some(true)) {
+            let volume = spec.volumes.iter().flatten().find(|volume| volume.name == mount.name);
+            let Some(host) = volume.and_then(|volume| volume.host_path.as_ref()) else { continue };
+            let path = Path::new(&host.path).join(mount.sub_path.as_deref().unwrap_or_default());
+            let is_helper = pod.name().starts_with(HELPER_PREFIX)
+                && Path::new(&folder.path).parent() == Some(&path);
+            ensure!(
+                is_helper || !overlaps(folder, &path),
+                "pod {} can write its files through the hostPath {:?}, and these writes would be \
+                 lost; stop that pod, or add --force if it writes nothing there",
+                ObjectKey::from_object(pod),
+                host.path
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a pod of the claim has an `fsGroup` that has had no effect so far.
+pub(crate) fn no_new_group(folder: &Folder, users: &[Pod]) -> Result<()> {
+    for pod in users {
+        let security = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
+        ensure!(
+            folder.host_path_type.is_none()
+                || security.is_none_or(|security| security.fs_group.is_none()),
+            "pod {} has an fsGroup, which a hostPath volume ignores. It would now change the group \
+             and mode of all files, and programs such as PostgreSQL may then refuse to start; \
+             remove it from the pod's template, or add --force",
+            ObjectKey::from_object(pod)
+        );
+    }
+    Ok(())
+}
+
+/// Returns whether `path` is the folder, or is above or below it.
+fn overlaps(folder: &Folder, path: &Path) -> bool {
+    path.starts_with(&folder.path) || Path::new(&folder.path).starts_with(path)
+}
+
+fn mounts(spec: &PodSpec) -> impl Iterator<Item = &VolumeMount> {
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let ephemeral = spec.ephemeral_containers.iter().flatten();
+    let lists = containers.map(|container| &container.volume_mounts);
+    lists.chain(ephemeral.map(|container| &container.volume_mounts)).flatten().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_json::{Value, json};
+
+    use super::*;
+
+    fn folder(host_path_type: Option<&str>) -> Folder {
+        Folder {
+            node: "n1".to_owned(),
+            path: "/srv/db".to_owned(),
+            host_path_type: host_path_type.map(str::to_owned),
+            provisioner: None,
+        }
+    }
+
+    fn pod(name: &str, spec: &Value) -> Pod {
+        Pod::from_value(json!({"metadata": {"name": name}, "spec": spec.clone()})).unwrap()
+    }
+
+    #[test]
+    fn a_folder_that_another_volume_has_is_refused() {
+        let metadata = json!({"name": "n1", "labels": {"host": "n1"}});
+        let node = Node::from_value(json!({"metadata": metadata})).unwrap();
+        for (kind, path, host, is_refused) in [
+            ("local", "/srv/db/", Some("n1"), true),
+            ("local", "/srv/db/logs", Some("n1"), true),
+            ("hostPath", "/srv", None, true),
+            ("local", "/srv/db", Some("n2"), false),
+            ("local", "/srv/db2", Some("n1"), false),
+        ] {
+            let mut spec = json!({});
+            spec[kind] = json!({"path": path});
+            if let Some(host) = host {
+                let expression = json!({"key": "host", "operator": "In", "values": [host]});
+                spec["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [expression]}]}});
+            }
+            let other =
+                PersistentVolume::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+            let outcome = no_other_volume(&folder(None), &node, &[other]);
+            assert_eq!(outcome.is_err(), is_refused, "{path} on {host:?}");
+        }
+    }
+
+    #[test]
+    fn a_folder_that_another_pod_can_write_is_refused() {
+        for (name, path, mount, is_refused) in [
+            ("job", "/srv/db/logs", json!({"name": "a"}), true),
+            ("job", "/srv", json!({"name": "a"}), true),
+            ("job", "/srv", json!({"name": "a", "subPath": "other"}), false),
+            ("exporter", "/", json!({"name": "a", "readOnly": true}), false),
+            ("helper-pod-create-pvc-2", "/srv", json!({"name": "a"}), false),
+            ("helper-pod-of-mine", "/srv/db", json!({"name": "a"}), true),
+        ] {
+            let spec = json!({
+                "containers": [{"name": "a", "volumeMounts": [mount]}],
+                "volumes": [{"name": "a", "hostPath": {"path": path}}],
+            });
+            let outcome = no_other_writer(&folder(None), &[pod(name, &spec)]);
+            assert_eq!(outcome.is_err(), is_refused, "{name} with {path}");
+        }
+    }
+
+    #[test]
+    fn an_fs_group_is_refused_only_where_it_is_new() {
+        let users = [pod("db", &json!({"containers": [], "securityContext": {"fsGroup": 70}}))];
+        assert!(no_new_group(&folder(Some("")), &users).is_err());
+        assert!(no_new_group(&folder(None), &users).is_ok());
+        assert!(no_new_group(&folder(Some("")), &[pod("db", &json!({"containers": []}))]).is_ok());
+    }
+}
