@@ -9,11 +9,32 @@ fail() {
     status=1
 }
 
+# Succeeds if DRBD's metadata says that its copy was being overwritten by the other one. The last
+# byte of its flags is followed by its magic number, and the lowest flag means "consistent".
+is_inconsistent() {
+    case $(od -An -tx1 -j59 -N4 "$1" 2>/dev/null | tr -d ' ') in
+    ?[02468ace]837402) return 0 ;;
+    *) return 1 ;;
+    esac
+}
+
+# Without direct I/O, Linux can report a write as successful of which a full disk has taken only a
+# part. File systems other than ext4 and XFS may have checksums, which need the page cache.
+prefer_direct_io() {
+    case $(stat --file-system --format=%t "$image") in
+    ef53 | 58465342) losetup --direct-io=on "$device" || echo "$image has no direct I/O" >&2 ;;
+    esac
+}
+
 attach() {
     link=$links/$1
     image=$images/$2
     if [ ! -f "$image" ]; then
-        fail "$image is missing"
+        fail "$image is missing; if its volume has moved since the export, export again"
+        return
+    fi
+    if [ "$2" = "copies/$1/data" ] && is_inconsistent "$images/copies/$1/metadata"; then
+        fail "$image is not current, because its volume has failed over; export again"
         return
     fi
     device=$(losetup --noheadings --output NAME --associated "$image")
@@ -23,5 +44,5 @@ attach() {
         return
     fi
     mkdir -p "$links" && rm -f "$link" && device=$(losetup --find --show "$image") &&
-        ln -s "$device" "$link" || fail "cannot attach $image"
+        prefer_direct_io && ln -s "$device" "$link" || fail "cannot attach $image"
 }

@@ -1,16 +1,14 @@
 //! The keys in kubeadm's layout, and the configuration that goes with them. Pure.
 
-use std::collections::BTreeSet;
-
 use anyhow::{Context, Result};
 use kontiki_api::KUBERNETES_VERSION;
 use kontiki_base::pki::Authority;
 use kontiki_command::render::yaml;
-use kontiki_config::ClusterSettings;
+use kontiki_config::{ClusterSettings, Component};
 use kontiki_json::{Value, json};
 use kontiki_pki::Secrets;
 
-use crate::encryption::Encryption;
+use crate::{encryption::Encryption, objects::Converter};
 
 /// Where the folder `pki` belongs. kubeadm mounts it into the pods of the control plane.
 const PKI: &str = "/etc/kubernetes/pki";
@@ -78,12 +76,12 @@ fn public_keys(pem: &str) -> Result<String> {
     Ok(public)
 }
 
-/// Returns kubeadm's configuration. `names` are the addresses under which clients know the API.
+/// Returns kubeadm's configuration, with what `found` has seen in the objects.
 pub(crate) fn configuration(
     settings: &ClusterSettings,
     tokens: &TokenSettings,
     pki: &Files,
-    names: &BTreeSet<String>,
+    found: &Converter,
 ) -> Result<String> {
     let flag = |name: &str, value: String| json!({"name": name, "value": value});
     let file_flag = |name: &str, file: &str| {
@@ -106,7 +104,19 @@ pub(crate) fn configuration(
         let family = if settings.cluster_cidr.len() > 1 { family } else { "" };
         controllers.push(flag(&format!("node-cidr-mask-size{family}"), size.to_string()));
     }
-    let cluster = json!({
+    // kubeadm would otherwise taint the node. It keeps the taints that the Node has.
+    let mut init = json!({
+        "apiVersion": "kubeadm.k8s.io/v1beta4",
+        "kind": "InitConfiguration",
+        "nodeRegistration": {"taints": []},
+    });
+    if let Some(name) = &found.first_server {
+        init["nodeRegistration"]["name"] = json!(name.as_str());
+    }
+    if let Some(port) = found.api_port {
+        init["localAPIEndpoint"] = json!({"bindPort": port});
+    }
+    let mut cluster = json!({
         "apiVersion": "kubeadm.k8s.io/v1beta4",
         "kind": "ClusterConfiguration",
         "kubernetesVersion": KUBERNETES_VERSION,
@@ -116,15 +126,23 @@ pub(crate) fn configuration(
             "podSubnet": texts(&settings.cluster_cidr).join(","),
             "serviceSubnet": texts(&settings.service_cidr).join(","),
         },
-        "apiServer": {"certSANs": texts(names), "extraArgs": api_server},
+        "apiServer": {"certSANs": texts(&found.addresses), "extraArgs": api_server},
         "controllerManager": {"extraArgs": controllers},
     });
-    let kubelet = json!({
+    let mut kubelet = json!({
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
         "clusterDomain": settings.cluster_domain.as_str(),
+        "failSwapOn": false,
     });
-    Ok(format!("{}---\n{}", yaml(&cluster)?, yaml(&kubelet)?))
+    if found.has_other_dns {
+        cluster["dns"] = json!({"disabled": true});
+        kubelet["clusterDNS"] = json!(texts(&settings.cluster_dns));
+    }
+    if !settings.runs(Component::Proxy) {
+        cluster["proxy"] = json!({"disabled": true});
+    }
+    Ok(format!("{}---\n{}---\n{}", yaml(&init)?, yaml(&cluster)?, yaml(&kubelet)?))
 }
 
 fn texts<T: ToString>(values: impl IntoIterator<Item = T>) -> Vec<String> {
@@ -141,6 +159,33 @@ mod tests {
         let text = r#"{"clusterCidr": ["10.42.0.0/16"], "serviceCidr": ["10.43.0.0/16"],
             "clusterDns": ["10.43.0.10"], "clusterDomain": "a.test", "serviceNodePortRange": "80-90"}"#;
         serde_json::from_str(text).unwrap()
+    }
+
+    #[test]
+    fn kubeadm_keeps_the_node_the_port_and_the_add_ons_as_they_are() {
+        let tokens = TokenSettings { issuer: "a".into(), audiences: Vec::new() };
+        let plain = configuration(&settings(), &tokens, &Files::new(), &Converter::default());
+        let plain = plain.unwrap();
+        assert!(plain.contains("taints: []") && plain.contains("failSwapOn: false"), "{plain}");
+        assert!(!plain.contains("disabled"), "{plain}");
+
+        let settings = ClusterSettings { disabled: Some(vec![Component::Proxy]), ..settings() };
+        let found = Converter {
+            has_other_dns: true,
+            api_port: Some(7443),
+            first_server: Some("c1".to_owned()),
+            ..Converter::default()
+        };
+        let text = configuration(&settings, &tokens, &Files::new(), &found).unwrap();
+        for expected in [
+            "name: c1",
+            "bindPort: 7443",
+            "dns:\n  disabled: true",
+            "proxy:\n  disabled: true",
+            "10.43.0.10",
+        ] {
+            assert!(text.contains(expected), "{expected} is not in {text}");
+        }
     }
 
     #[test]
@@ -171,7 +216,7 @@ mod tests {
         let tokens =
             TokenSettings { issuer: "a".into(), audiences: vec!["a".into(), "k3s".into()] };
         for (files, has_bundles) in [(files.clone(), true), (pki(&plain, None).unwrap(), false)] {
-            let text = configuration(&settings(), &tokens, &files, &BTreeSet::new()).unwrap();
+            let text = configuration(&settings(), &tokens, &files, &Converter::default()).unwrap();
             assert!(text.contains("a,k3s") && text.contains("dnsDomain: a.test"), "{text}");
             for flag in ["client-ca-file", "root-ca-file"] {
                 assert_eq!(text.contains(flag), has_bundles, "{text}");

@@ -33,7 +33,7 @@ use kontiki_command::{
     output::Output,
     session::{ConnectionArguments, Session},
 };
-use kontiki_config::backups::LocationArguments;
+use kontiki_config::{Component, backups::LocationArguments};
 use kontiki_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -61,6 +61,9 @@ pub struct Arguments {
     /// Decrypt an export that was made with --passphrase-file
     #[arg(long, value_name = "EXPORT", conflicts_with = "backup")]
     open: Option<PathBuf>,
+    /// Write the keys and Secrets in clear; a --passphrase-file then only opens the backup
+    #[arg(long, conflicts_with = "open")]
+    unencrypted: bool,
     #[command(flatten)]
     location: LocationArguments,
     /// The folder to create. With --passphrase-file, it is encrypted as a whole
@@ -69,11 +72,21 @@ pub struct Arguments {
 
 pub async fn run(arguments: Arguments) -> Result<()> {
     let passphrase = arguments.passphrase.read()?;
+    ensure!(
+        passphrase.is_some() || arguments.unencrypted || arguments.open.is_some(),
+        "an export has the cluster's keys and every Secret; give --passphrase-file to encrypt it, \
+         or --unencrypted"
+    );
+    let is_sealed = !arguments.unencrypted && arguments.open.is_none();
+    let passphrase = passphrase.filter(|_| !arguments.unencrypted);
     // These signals must not end the process before the plaintext is removed.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;
-    let staging = Staging::new(&arguments.folder)?;
+    let mut staging = Staging::new(&arguments.folder)?;
+    if is_sealed {
+        staging.keep_plaintext_in(&std::env::temp_dir())?;
+    }
     let summary = tokio::select! { biased;
         _ = interrupt.recv() => bail!("the export was interrupted"),
         _ = terminate.recv() => bail!("the export was interrupted"),
@@ -82,7 +95,7 @@ pub async fn run(arguments: Arguments) -> Result<()> {
     };
     staging.publish()?;
     let folder = arguments.folder.display();
-    Output.note(&if passphrase.is_some() && arguments.open.is_none() {
+    Output.note(&if is_sealed {
         format!(
             "The export is encrypted. To use it, run `kontiki export NEW_FOLDER --open {folder} \
              --passphrase-file FILE`."
@@ -162,6 +175,8 @@ async fn write(state: &State, tokens: Option<TokenSettings>, folder: &Path) -> R
     let dns = read("/registry/services/specs/kube-system/kube-dns")?;
     let mut converter = Converter {
         has_built_in_dns: dns.as_ref().is_some_and(dns_service::is_built_in_value),
+        dns_addresses: state.settings.cluster_dns.iter().map(ToString::to_string).collect(),
+        has_other_dns: !state.settings.runs(Component::Dns),
         addresses: ["127.0.0.1", "localhost"].map(str::to_owned).into(),
         ..Converter::default()
     };
@@ -180,12 +195,15 @@ async fn write(state: &State, tokens: Option<TokenSettings>, folder: &Path) -> R
         issuer: issuer.clone(),
         audiences: vec![issuer.clone()],
     });
-    let configuration =
-        kubeadm::configuration(&state.settings, &tokens, &pki, &converter.addresses);
+    let configuration = kubeadm::configuration(&state.settings, &tokens, &pki, &converter);
     write_file(&folder.join("kubeadm.yaml"), &configuration?)?;
     for (node, script) in converter.volumes.scripts() {
         write_file(&folder.join(format!("volumes/{node}.sh")), &script)?;
     }
+    if !converter.volumes.exported.is_empty() {
+        write_file(&folder.join("volumes/attach-volumes.service"), volumes::UNIT)?;
+    }
+    write_file(&folder.join("set-aside.sh"), report::SET_ASIDE)?;
     write_file(&folder.join("README.md"), &format!("{}{needs}", report::STEPS))?;
     Ok(format!("{needs}\nexported {count} objects of revision {}", state.revision()))
 }

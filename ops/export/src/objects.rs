@@ -1,6 +1,7 @@
 //! Turns each stored object into what Kubernetes gets, and notes what the report needs. Pure.
 
 mod revisions;
+mod rights;
 #[cfg(test)]
 mod tests;
 
@@ -13,7 +14,7 @@ use kontiki_api::{
     dns_service, import, ingress, load_balancer, local_volumes, meta, pod_network,
     replicated_volumes,
 };
-use kontiki_json::Value;
+use kontiki_json::{Value, json};
 use kontiki_pki::token::Role;
 
 use crate::volumes::Volumes;
@@ -22,6 +23,10 @@ use crate::volumes::Volumes;
 const OWN_PREFIX: &str = "kontiki.dev/";
 /// The beginning of the identities with which servers hold Leases.
 const HOLDER_PREFIX: &str = "kontiki-";
+const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
+const RBAC_GROUP: &str = "rbac.authorization.k8s.io";
+/// The namespace and name of the API's Service and of its endpoints.
+const API_SERVICE: (&str, &str) = ("default", "kubernetes");
 const SNAPSHOT_GROUP: &str = "snapshot.storage.k8s.io";
 /// Only the sidecar of a snapshot's driver removes this finalizer.
 const CONTENT_FINALIZER: &str =
@@ -46,9 +51,16 @@ pub(crate) enum Finding {
 pub(crate) struct Converter {
     /// Whether the Service `kube-dns` is the built-in one. Its IPAddress comes first in the store.
     pub has_built_in_dns: bool,
+    /// The addresses at which pods expect DNS.
+    pub dns_addresses: Vec<String>,
+    /// Whether the cluster does without the built-in DNS, so that kubeadm must install none.
+    pub has_other_dns: bool,
     pub findings: BTreeMap<Finding, usize>,
     /// The addresses of the API servers.
     pub addresses: BTreeSet<String>,
+    pub api_port: Option<u64>,
+    /// The first by name of the nodes that are servers.
+    pub first_server: Option<String>,
     pub volumes: Volumes,
 }
 
@@ -58,7 +70,7 @@ impl Converter {
     }
 
     /// Returns the JSON for Kubernetes, or `None` for an object that is left out. Nodes have to
-    /// come before PersistentVolumes, as they do in the store.
+    /// come before PersistentVolumes, and Endpoints before Services, as they do in the store.
     pub(crate) fn convert(&mut self, mut object: Value) -> Result<Option<Vec<u8>>> {
         let api_version = object["apiVersion"].as_str().unwrap_or_default();
         let group = api_version.rsplit_once('/').map_or("", |(group, _)| group).to_owned();
@@ -81,6 +93,15 @@ impl Converter {
                 clean_node(&mut object);
             }
             ("", "PersistentVolume") => object = self.volumes.convert(object)?,
+            ("", "Service") if (meta::namespace(&object), meta::name(&object)) == API_SERVICE => {
+                if let Some((port, target)) =
+                    self.api_port.zip(object.pointer_mut("/spec/ports/0/targetPort"))
+                {
+                    *target = json!(port);
+                }
+            }
+            (RBAC_GROUP, "ClusterRole") => rights::narrow_role(&mut object),
+            (RBAC_GROUP, "ClusterRoleBinding") => rights::narrow_binding(&mut object),
             ("apps", "ControllerRevision") => return Ok(Some(revisions::encode(object))),
             // New objects would get a class that nothing serves.
             ("storage.k8s.io", "StorageClass") if is_own_provisioner(&object["provisioner"]) => {
@@ -98,6 +119,14 @@ impl Converter {
 
     fn note(&mut self, kind: (&str, &str), object: &Value) {
         let name = (meta::namespace(object), meta::name(object));
+        if kind == ("", "Service") && name.0 == dns_service::NAMESPACE {
+            let has_address = self
+                .dns_addresses
+                .iter()
+                .any(|address| object["spec"]["clusterIP"] == address.as_str());
+            self.has_other_dns |= (has_address || name.1 == dns_service::NAME)
+                && !dns_service::is_built_in_value(object);
+        }
         let finding = match kind {
             ("", "ConfigMap") if name == (dns_service::NAMESPACE, dns_service::NAME) => {
                 Finding::DnsSettings
@@ -105,10 +134,15 @@ impl Converter {
             ("", "ConfigMap") if name == (import::RECORD_NAMESPACE, import::RECORD_NAME) => {
                 Finding::UnfinishedImport
             }
-            ("", "Endpoints") if name == ("default", "kubernetes") => {
+            ("", "Endpoints") if name == API_SERVICE => {
+                self.api_port = object.pointer("/subsets/0/ports/0/port").and_then(Value::as_u64);
                 let addresses = items(&object["subsets"]).flat_map(|set| items(&set["addresses"]));
                 let addresses = addresses.filter_map(|address| address["ip"].as_str());
                 return self.addresses.extend(addresses.map(str::to_owned));
+            }
+            ("", "Node") if meta::label(object, CONTROL_PLANE_LABEL).is_some() => {
+                self.first_server.get_or_insert_with(|| name.1.to_owned());
+                return;
             }
             ("", "Pod")
                 if meta::annotation(object, kontiki_api::fencing::ANNOTATION) == Some("true") =>
@@ -134,6 +168,13 @@ impl Converter {
             ("" | "events.k8s.io", "Event") => true,
             ("", "ConfigMap") => {
                 (namespace, meta::name(object)) == (import::RECORD_NAMESPACE, import::RECORD_NAME)
+            }
+            // kube-apiserver makes these again, and would never correct their port.
+            ("", "Endpoints") | ("discovery.k8s.io", "EndpointSlice") => {
+                (namespace, meta::name(object)) == API_SERVICE
+            }
+            (RBAC_GROUP, "ClusterRole" | "ClusterRoleBinding") => {
+                meta::name(object) == rights::POLICY_AGENT
             }
             ("", "Secret") => object["type"] == "kontiki.dev/upgrade" || is_join_token(object),
             ("", "Service") => dns_service::is_built_in_value(object),

@@ -11,6 +11,7 @@ use crate::{
 };
 
 pub(crate) const STEPS: &str = include_str!("steps.md");
+pub(crate) const SET_ASIDE: &str = include_str!("set-aside.sh");
 
 /// The lines that appear if objects need them, with the number of these.
 const FINDINGS: &[(Finding, &str)] = &[
@@ -66,18 +67,21 @@ pub(crate) fn needs(
     converter: &Converter,
     is_from_backup: bool,
 ) -> String {
-    let mut lines = Vec::new();
+    let mut lines = vec![
+        "A container runtime such as containerd, the kubelet and kubeadm on each host.".to_owned(),
+    ];
     if settings.pod_network != Mode::None {
         lines.push("A network plugin: install one that uses the podCIDRs of the Nodes.".to_owned());
     }
     if settings.runs(Component::Proxy) {
         lines.push("kube-proxy: kubeadm installs it.".to_owned());
     }
-    let addresses = Vec::from_iter(settings.cluster_dns.iter().map(ToString::to_string));
-    let addresses = addresses.join(", ");
-    lines.push(format!(
-        "DNS: kubeadm installs CoreDNS at the tenth address of the Services; pods had {addresses}."
-    ));
+    if !converter.has_other_dns {
+        lines.push(format!(
+            "DNS: kubeadm installs CoreDNS at the tenth address of the Services; pods had {}.",
+            converter.dns_addresses.join(", ")
+        ));
+    }
     lines.extend(
         [
             "Metrics: install metrics-server for `kubectl top` and autoscalers.",
@@ -85,7 +89,13 @@ pub(crate) fn needs(
              its class the default. Nothing takes backups.",
             "Settings of servers are not exported. Before clients connect, add to kubeadm.yaml what \
              you had for anonymous access, authentication, authorization, admission and audit, \
-             files with keys or CAs, further issuers, and the names of --tls-san.",
+             files with keys or CAs, and further issuers.",
+            "Addresses of the API: certSANs in kubeadm.yaml has only those of the servers. Add the \
+             names of --tls-san and the address of --vip. Nothing announces that address any more, \
+             so install something like kube-vip.",
+            "Settings of nodes are not exported: give the runtime what registries.yaml says, the \
+             runtime handlers and the images that you had imported, and the kubelet its static pods \
+             and its settings. kubeadm.yaml has `failSwapOn: false`, as is Kontiki's default.",
         ]
         .map(str::to_owned),
     );
@@ -99,8 +109,14 @@ pub(crate) fn needs(
     }
     if is_from_backup {
         let text = "A backup lacks --service-account-issuer and --api-audiences, so check both in \
-                    kubeadm.yaml. If a volume has changed nodes since, the file below is outdated.";
+                    kubeadm.yaml. The backup has to be newer than the last change of a volume's place.";
         lines.push(text.to_owned());
+    }
+    for name in &converter.volumes.adopting {
+        lines.push(format!(
+            "The volume {name} was being adopted, and is exported as its old folder. That folder is \
+             outdated once the adoption ends, so export again then."
+        ));
     }
     let list: String = lines.iter().map(|line| format!("- {line}\n")).collect();
     printable(&format!("## What Kubernetes needs\n\n{list}{}", volumes(&converter.volumes)))
@@ -112,9 +128,11 @@ fn volumes(volumes: &Volumes) -> String {
     }
     let mut text = "\n## Volumes\n\n\
         The export has no data of volumes, and `kontiki reset` deletes it: first move the images out \
-        of Kontiki's folder. After each boot of a node, run `sh volumes/NODE.sh FOLDER_OF_THE_IMAGES` \
-        there. It attaches each image as /dev/kontiki/VOLUME, where its PersistentVolume now points. \
-        Pods wait until then. To read a file system by hand: `mount -o loop,ro IMAGE /mnt`.\n\n"
+        of Kontiki's folder, and name their new one in attach-volumes.service. That unit attaches \
+        each image as /dev/kontiki/VOLUME, where its PersistentVolume now points. Pods wait until \
+        then. To read a file system by hand: `mount -o loop,ro IMAGE /mnt`.\n\n\
+        If a volume fails over, moves or is adopted after the export, pods would get old data. \
+        Stop the workloads of replicated volumes first, and export after that.\n\n"
         .to_owned();
     for volume in &volumes.exported {
         let place = volume.node.as_deref().map_or("unknown".to_owned(), |node| {
@@ -124,4 +142,38 @@ fn volumes(volumes: &Volumes) -> String {
         text.push_str(&format!("- {}, claim {}: {place}{remark}\n", volume.name, volume.claim));
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink, process::Command};
+
+    use super::*;
+    use crate::staging::write_file;
+
+    #[test]
+    fn an_earlier_cluster_is_set_aside_once_and_not_under_kontiki() {
+        let host = tempfile::tempdir().unwrap();
+        let at = |path: &str| host.path().join(path);
+        let drop_in = "etc/systemd/system/kubelet.service.d/kontiki-import.conf";
+        for file in ["var/lib/etcd/member", "etc/kubernetes/admin.conf", drop_in] {
+            write_file(&at(file), "old").unwrap();
+        }
+        symlink("gone", at("var/lib/kubelet")).unwrap();
+        let run = |active: &str| {
+            let systemctl = format!(r#"systemctl() {{ [ "${{2:-{active}}}" = {active} ]; }}"#);
+            let script = format!("{systemctl}\n{SET_ASIDE}");
+            let output = Command::new("sh").args(["-c", &script, "sh"]).arg(host.path()).output();
+            output.unwrap().status.success()
+        };
+        assert!(!run("kontiki-agent") && at(drop_in).exists());
+        assert!(run("none"));
+        for path in ["var/lib/etcd", "var/lib/kubelet", "etc/kubernetes/admin.conf", drop_in] {
+            assert!(fs::symlink_metadata(at(path)).is_err(), "{path} is left");
+        }
+        write_file(&at("var/lib/etcd/member"), "new").unwrap();
+        assert!(!run("none"));
+        assert_eq!(fs::read_to_string(at("var/lib/etcd/member")).unwrap(), "new");
+        assert_eq!(fs::read_to_string(at("var/lib/etcd.before-export/member")).unwrap(), "old");
+    }
 }

@@ -4,11 +4,13 @@
 //! NAME.kontiki-partial/scratch/   the unpacked backup, and other plaintext
 //! NAME.kontiki-partial/result/    becomes NAME
 //! ```
+//!
+//! An encrypted export has its scratch folder elsewhere, so that no plaintext reaches its medium.
 
 use std::{
-    fs::{self, DirBuilder, File},
+    fs::{self, DirBuilder, File, Permissions},
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
@@ -19,11 +21,13 @@ use rustix::{
     fs::{CWD, Mode, OFlags, RenameFlags, renameat_with},
     io::Errno,
 };
+use tempfile::TempDir;
 
 /// A folder that is removed on drop. After a kill, the next export to the same place removes it.
 pub(crate) struct Staging {
     target: PathBuf,
     root: PathBuf,
+    separate_scratch: Option<TempDir>,
     _lock: File,
 }
 
@@ -36,7 +40,8 @@ impl Staging {
         );
         let root = target.with_added_extension("kontiki-partial");
         let lock = lock(&root).with_context(|| format!("cannot use {}", root.display()))?;
-        let staging = Staging { target: target.to_owned(), root, _lock: lock };
+        let staging =
+            Staging { target: target.to_owned(), root, separate_scratch: None, _lock: lock };
         for folder in [staging.scratch(), staging.result()] {
             if folder.exists() {
                 fs::remove_dir_all(&folder)?;
@@ -46,8 +51,22 @@ impl Staging {
         Ok(staging)
     }
 
+    /// Makes a new private folder in `parent` the scratch folder.
+    pub(crate) fn keep_plaintext_in(&mut self, parent: &Path) -> Result<()> {
+        let mut builder = tempfile::Builder::new();
+        builder.prefix("kontiki-export-").permissions(Permissions::from_mode(0o700));
+        let folder = builder.tempdir_in(parent).with_context(|| {
+            format!("cannot create a folder in {}; set TMPDIR to another", parent.display())
+        })?;
+        self.separate_scratch = Some(folder);
+        Ok(())
+    }
+
     pub(crate) fn scratch(&self) -> PathBuf {
-        self.root.join("scratch")
+        match &self.separate_scratch {
+            Some(folder) => folder.path().to_owned(),
+            None => self.root.join("scratch"),
+        }
     }
 
     pub(crate) fn result(&self) -> PathBuf {
@@ -110,7 +129,7 @@ pub(crate) fn write_file(path: &Path, text: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::os::unix::fs::symlink;
 
     use super::*;
 
@@ -139,11 +158,25 @@ mod tests {
     }
 
     #[test]
+    fn plaintext_can_stay_off_the_medium_of_the_result() {
+        let medium = tempfile::tempdir().unwrap();
+        let local = tempfile::tempdir().unwrap();
+        let mut staging = Staging::new(&medium.path().join("out")).unwrap();
+        staging.keep_plaintext_in(local.path()).unwrap();
+        let scratch = staging.scratch();
+        assert!(scratch.starts_with(local.path()));
+        assert_eq!(fs::metadata(&scratch).unwrap().mode() & 0o777, 0o700);
+        write_file(&scratch.join("ca.key"), "secret").unwrap();
+        staging.publish().unwrap();
+        assert!(!scratch.exists());
+    }
+
+    #[test]
     fn a_folder_that_others_can_reach_is_not_used() {
         let parent = tempfile::tempdir().unwrap();
         let open = parent.path().join("a.kontiki-partial");
         fs::create_dir(&open).unwrap();
-        fs::set_permissions(&open, fs::Permissions::from_mode(0o755)).unwrap();
+        fs::set_permissions(&open, Permissions::from_mode(0o755)).unwrap();
         symlink(parent.path(), parent.path().join("b.kontiki-partial")).unwrap();
         assert!(refusal(&parent.path().join("a")).contains("other users"));
         assert!(refusal(&parent.path().join("b")).contains("cannot use"));

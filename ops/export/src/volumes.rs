@@ -21,6 +21,7 @@ use kontiki_volumes::{adoption, objects};
 const LINKS: &str = "/dev/kontiki";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 const DEFAULT_DIRECTORY: &str = "/var/lib/kontiki/kubelet/local-volumes";
+pub(crate) const UNIT: &str = include_str!("attach-volumes.service");
 const ATTACH: &str = include_str!("attach.sh");
 
 #[derive(Default)]
@@ -28,6 +29,8 @@ pub(crate) struct Volumes {
     /// The label with the host name and the folder of images, by node.
     nodes: BTreeMap<String, (Option<String>, Option<String>)>,
     pub exported: Vec<Exported>,
+    /// The volumes whose adoption was under way, and which are exported as their former folders.
+    pub adopting: Vec<String>,
 }
 
 /// Where the data of one volume is.
@@ -65,6 +68,7 @@ impl Volumes {
         }
         let volume = PersistentVolume::from_value(object.clone())?;
         if let Some(former) = adoption::given_back(&volume) {
+            self.adopting.push(volume.name().to_owned());
             return Ok(former.to_value());
         }
         let exported = locate(&volume);
@@ -72,6 +76,10 @@ impl Volumes {
         spec["local"] = json!({"path": format!("{LINKS}/{}", exported.name)});
         if spec["volumeMode"] != "Block" {
             spec["local"]["fsType"] = json!("ext4");
+            // With `discard`, deleted files free space on the node's disk. Later options win.
+            let mut options = vec![json!("discard")];
+            options.extend(spec["mountOptions"].as_array().into_iter().flatten().cloned());
+            spec["mountOptions"] = Value::Array(options);
         }
         // Nothing there can delete an image.
         spec["persistentVolumeReclaimPolicy"] = json!("Retain");
@@ -117,10 +125,19 @@ fn locate(volume: &PersistentVolume) -> Exported {
     let mut node = objects::data_node(volume).map(str::to_owned);
     let remark = if let Some(copies) = Copies::of(volume) {
         file = format!("copies/{name}/data");
-        Some(format!("its other copy is on {}, and may be behind", copies.standby))
+        Some(format!(
+            "replicated with {}, so it is current only if its pods had stopped before the export",
+            copies.standby
+        ))
     } else if let Some(unfinished) = unfinished {
         node = Some(unfinished.from);
-        Some(format!("it was moving; if the file is missing, rename {name}.moved to it"))
+        Some(format!(
+            "it was moving, so export again when the move has ended. If the cluster is gone, and {} \
+             has never run its pods, rename {name}.moved to that file",
+            unfinished.to
+        ))
+    } else if volume.annotation(MOVE).is_some() {
+        Some("it was moving, so export again when the move has ended".to_owned())
     } else if node.is_none() {
         Some(format!("its record is damaged; look for copies/{name}/data on its nodes"))
     } else if volume.annotation(SOURCE).is_some() || !objects::is_made(volume) {

@@ -52,12 +52,18 @@ async fn etcd_serves_the_objects_of_an_export() -> Result<()> {
     eventually("the published CA", || server.get(roots)).await?;
     let directory = tempfile::tempdir()?;
     let folder = directory.path().join("export");
-    let printed = server.kontiki(&["export", text(&folder)?])?;
+    ensure!(server.kontiki(&["export", text(&folder)?])?.failure()?.contains("--unencrypted"));
+    let export = ["export", text(&folder)?, "--unencrypted"];
+    let printed = server.kontiki(&export)?;
     ensure!(printed.stderr.contains("is not encrypted"), "{printed:?}");
     ensure!(printed.success()?.contains("kube-proxy"));
     ensure!(mode(&folder)? == 0o700 && mode(&folder.join("pki/ca.key"))? == 0o600);
-    ensure!(fs::read_to_string(folder.join("kubeadm.yaml"))?.contains("one,two"));
-    ensure!(server.kontiki(&["export", text(&folder)?])?.failure()?.contains("exists already"));
+    let configuration = fs::read_to_string(folder.join("kubeadm.yaml"))?;
+    ensure!(
+        configuration.contains("one,two") && configuration.contains("bindPort"),
+        "{configuration}"
+    );
+    ensure!(server.kontiki(&export)?.failure()?.contains("exists already"));
 
     let etcd = RealEtcd::restore(&folder.join("snapshot.db")).await?;
     let mut client = etcd_client::Client::connect([etcd.address()], None).await?;
@@ -98,7 +104,7 @@ fn exports_a_backup(server: &Server, directory: &Path) -> Result<()> {
     let with = ["--passphrase-file", text(passphrase)?];
     server.kontiki(&[&["snapshot", "save", text(backup)?], &with[..]].concat())?.success()?;
     let export = ["export", text(sealed)?, "--backup", text(backup)?, "--data-dir", text(none)?];
-    let locked = run_kontiki(&export)?.failure()?;
+    let locked = run_kontiki(&[&export[..], &["--unencrypted"]].concat())?.failure()?;
     ensure!(locked.contains("give --passphrase-file"), "{locked}");
     run_kontiki(&[&export, &with[..]].concat())?.success()?;
     ensure!(fs::read_dir(sealed)?.count() == 1 && sealed.join("export.sealed").exists());

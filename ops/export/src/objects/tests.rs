@@ -1,4 +1,6 @@
-use kontiki_json::json;
+use std::{fs, process::Command};
+
+use kontiki_access::authz::bootstrap_policy;
 use kontiki_replication::{Side, StoredRecord};
 
 use super::*;
@@ -51,6 +53,9 @@ fn only_what_would_do_harm_is_left_out() {
         (deleted_claim(json!(["kontiki.dev/clone-source", "example.com/a"])), true),
         (address("kube-dns"), false),
         (address("other"), true),
+        (object("v1", "Endpoints", "default/kubernetes", json!({})), false),
+        (object("discovery.k8s.io/v1", "EndpointSlice", "default/kubernetes", json!({})), false),
+        (object("v1", "Endpoints", "shop/kubernetes", json!({})), true),
         (object("v1", "Event", "a/b", json!({})), false),
         (object("example.com/v1", "Event", "a/b", json!({})), true),
         (object("v1", "ConfigMap", "kube-system/kontiki-import", json!({})), false),
@@ -90,13 +95,14 @@ fn a_volume_names_a_device_on_the_node_with_its_data() {
         convert(&mut converter, object("v1", "PersistentVolume", "pvc-1", volume)).unwrap();
     let spec = &volume["spec"];
     assert_eq!(spec["local"], json!({"path": "/dev/kontiki/pvc-1", "fsType": "ext4"}));
+    assert_eq!(spec["mountOptions"], json!(["discard"]));
     assert_eq!(spec["persistentVolumeReclaimPolicy"], "Retain");
     assert!(spec["nodeAffinity"].to_string().contains(r#"["host-1"]"#), "{spec}");
     assert!(!volume["metadata"].to_string().contains("kontiki"), "{volume}");
 
     let script = &converter.volumes.scripts()["n1"];
-    let output = std::process::Command::new("sh").args(["-c", script]).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&output.stderr), "/it's here/pvc-1.img is missing\n");
+    let output = Command::new("sh").args(["-c", script]).output().unwrap();
+    assert!(output.stderr.starts_with(b"/it's here/pvc-1.img is missing"), "{output:?}");
     assert_eq!(output.status.code(), Some(1));
 }
 
@@ -121,7 +127,85 @@ fn a_replicated_volume_is_the_copy_that_was_written() {
     assert_eq!(volume["spec"]["local"], json!({"path": "/dev/kontiki/pvc-1"}));
     assert!(volume["spec"]["nodeAffinity"].to_string().contains(r#"["n2"]"#), "{volume}");
     assert!(meta::finalizers(&volume).is_empty());
-    assert!(converter.volumes.scripts()["n2"].contains("attach 'pvc-1' 'copies/pvc-1/data'"));
+
+    // This copy has lost a takeover since, and was being overwritten.
+    let images = tempfile::tempdir().unwrap();
+    let copy = images.path().join("copies/pvc-1");
+    fs::create_dir_all(&copy).unwrap();
+    fs::write(copy.join("data"), "").unwrap();
+    fs::write(copy.join("metadata"), [&[0; 59][..], &[0x80, 0x83, 0x74, 0x02, 0x6b]].concat())
+        .unwrap();
+    let script = &converter.volumes.scripts()["n2"];
+    let output = Command::new("sh").args(["-c", script, "sh"]).arg(images.path()).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("is not current"), "{output:?}");
+    assert_eq!(output.status.code(), Some(1));
+}
+
+/// A new default binding has to be added here, or taken back by the export.
+#[test]
+fn default_roles_give_nobody_more_than_in_kubernetes() {
+    let mut converter = Converter::default();
+    let mut granted = Vec::new();
+    for binding in bootstrap_policy::cluster_role_bindings() {
+        let Some(binding) = convert(&mut converter, binding) else { continue };
+        for subject in items(&binding["subjects"]) {
+            granted.push(format!("{} {}", meta::name(&binding), subject["name"].as_str().unwrap()));
+        }
+    }
+    let expected = [
+        "cluster-admin system:masters",
+        "system:discovery system:authenticated",
+        "system:basic-user system:authenticated",
+        "system:public-info-viewer system:authenticated",
+        "system:public-info-viewer system:unauthenticated",
+        "system:service-account-issuer-discovery system:serviceaccounts",
+        "system:monitoring system:monitoring",
+        // Kubernetes has these URLs in the role above.
+        "system:monitoring:diagnostics system:monitoring",
+        "system:node-proxier system:kube-proxy",
+        "system:kube-scheduler system:kube-scheduler",
+        "system:kube-controller-manager system:kube-controller-manager",
+        "system:volume-scheduler system:kube-scheduler",
+    ];
+    assert_eq!(granted, expected);
+
+    let roles = bootstrap_policy::cluster_roles().into_iter();
+    let roles = Vec::from_iter(roles.filter_map(|role| convert(&mut converter, role)));
+    let rules =
+        |name: &str| roles.iter().find(|role| meta::name(role) == name).map(|role| &role["rules"]);
+    assert_eq!(rules("system:network-policy-agent"), None);
+    assert_eq!(rules("system:kube-controller-manager"), Some(&json!([])));
+}
+
+#[test]
+fn the_first_server_its_port_and_a_kept_dns_are_found() {
+    let mut converter =
+        Converter { dns_addresses: vec!["10.43.0.10".to_owned()], ..Converter::default() };
+    let server = json!({"metadata": {"labels": {CONTROL_PLANE_LABEL: ""}}});
+    let built_in =
+        json!({"metadata": {"labels": {dns_service::PROXY_NAME_LABEL: dns_service::PROXY_NAME}}});
+    for object in [
+        object("v1", "Node", "a", json!({})),
+        object("v1", "Node", "b", server.clone()),
+        object("v1", "Node", "c", server),
+        object(
+            "v1",
+            "Endpoints",
+            "default/kubernetes",
+            json!({"subsets": [{"ports": [{"port": 7443}]}]}),
+        ),
+        object("v1", "Service", "kube-system/kube-dns", built_in),
+    ] {
+        convert(&mut converter, object);
+    }
+    assert_eq!(converter.first_server.as_deref(), Some("b"));
+    assert!(!converter.has_other_dns);
+    let api = json!({"spec": {"ports": [{"targetPort": 6443}]}});
+    let api = convert(&mut converter, object("v1", "Service", "default/kubernetes", api)).unwrap();
+    assert_eq!(api["spec"]["ports"], json!([{"targetPort": 7443}]));
+    let dns = json!({"spec": {"clusterIP": "10.43.0.10"}});
+    convert(&mut converter, object("v1", "Service", "kube-system/coredns", dns));
+    assert!(converter.has_other_dns);
 }
 
 #[test]
