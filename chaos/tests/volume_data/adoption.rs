@@ -45,17 +45,29 @@ pub(super) fn database_in_folder<'a>(
     kind: &str,
     mebibytes: u64,
 ) -> Result<Database<'a>> {
+    claim_in_folder(stage, namespace, kind)?;
+    Database::create(stage, namespace, mebibytes)
+}
+
+fn claim_in_folder(stage: &Stage, namespace: &str, kind: &str) -> Result<()> {
     let folder = format!("{FOLDERS}/{namespace}");
     stage.host("w1")?.run(&["mkdir", "-p", "-m", "777", &folder])?;
     let objects = OBJECTS.replace("@NAME@", namespace).replace("@KIND@", kind);
     stage.cluster.apply(&objects.replace("@FOLDER@", &folder))?;
-    Database::create(stage, namespace, mebibytes)
+    Ok(())
 }
 
 /// Creates such a database, and adopts its folder while the client writes.
 pub(super) fn adopted_database(stage: &Stage) -> Result<Database<'_>> {
     const ADOPT: &str = "volume adopt data-db-0 -n shop";
-    let database = database_in_folder(stage, "shop", "hostPath", 1)?;
+    claim_in_folder(stage, "shop", "hostPath")?;
+    let is_bound = || {
+        let claim = stage.get("pvc data-db-0 -n shop");
+        claim.is_ok_and(|claim| claim["status"]["phase"] == "Bound")
+    };
+    stage.until("the claim is bound", is_bound)?;
+    stage.refuses(ADOPT, "is empty")?;
+    let database = Database::create(stage, "shop", 1)?;
     let folder = format!("{FOLDERS}/shop");
     let pod = || anyhow::Ok(database.get("pod db-0")?["metadata"]["uid"].take());
     let first_pod = pod()?;
@@ -70,6 +82,7 @@ pub(super) fn adopted_database(stage: &Stage) -> Result<Database<'_>> {
 
     let (printed, _) = database.under_writes(|| stage.kontiki(ADOPT))?;
     ensure!(printed.contains(&format!("{folder} on node w1")), "{printed}");
+    ensure!(printed.contains("MiB from"), "{printed}");
     database.verify(database.acknowledged())?;
     database.shell("touch /data/adopted")?;
     let is_untouched = "test -s $0/postgres/PG_VERSION -a ! -e $0/adopted";
