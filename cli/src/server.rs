@@ -279,15 +279,7 @@ impl Running {
         }
         self.api.ready().wait_for(|ready| *ready).await.context("the API did not become ready")?;
         let (store, tasks) = (&self.base.store, &self.component_tasks);
-        components::start(
-            config,
-            prepared,
-            &self.api,
-            store,
-            keys.controller_keys(),
-            &self.liveness,
-            tasks,
-        )?;
+        components::start(config, prepared, &self.api, store, keys, &self.liveness, tasks)?;
         if config.with_agent {
             role_label::start(
                 own_client(&self.api),

@@ -9,13 +9,12 @@ use kontiki_apiserver::ApiServer;
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_client::{Client, Renewals};
 use kontiki_config::{Component, Server};
-use kontiki_controllers::{ClusterKeys, EarlyEviction, VersionGate};
+use kontiki_controllers::{EarlyEviction, VersionGate};
 use kontiki_heartbeat_server::Liveness;
 use kontiki_import::server::held_fence;
-use kontiki_membership::server::bootstrap::Prepared;
+use kontiki_membership::server::{bootstrap::Prepared, rotation::ServerKeys};
 use kontiki_raft::{Store, mutations::Mutation};
 use kontiki_routes::paths::CONTROLLERS_PATH;
-use tokio::sync::watch;
 
 use super::{controller_history::ControllerHistory, controller_threads, own_client};
 
@@ -30,13 +29,12 @@ pub(super) fn start(
     prepared: &Prepared,
     api: &ApiServer,
     store: &Store,
-    keys: watch::Receiver<ClusterKeys>,
+    keys: &Arc<ServerKeys>,
     liveness: &Liveness,
     tasks: &Tasks,
 ) -> Result<()> {
     let data_dir = &config.common.data_dir;
-    let fence =
-        held_fence(store.fence(), api, own_client(api), &prepared.secrets, data_dir, tasks)?;
+    let fence = held_fence(store.fence(), api, own_client(api), keys.clone(), data_dir, tasks)?;
     let client = |user: &str| Client::in_process(api.for_component(UserInfo::new(user, &[])));
     if !config.disabled.contains(&Component::Scheduler) {
         let service = kontiki_scheduler::Service::new(
@@ -67,7 +65,7 @@ pub(super) fn start(
     if has_controllers {
         let service = kontiki_controllers::Service::new(
             kontiki_controllers::Options {
-                keys,
+                keys: keys.controller_keys(),
                 verdicts: liveness.verdicts(),
                 impaired: liveness.impaired(),
                 renewals: renewals(store),

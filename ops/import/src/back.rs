@@ -19,7 +19,7 @@ use kontiki_routes::paths::MEMBERS_PATH;
 
 use crate::{
     changes::Digests,
-    connection::{NodeAccess, Responder},
+    connection::{ANSWER_MAX, NodeAccess, Responder},
     host,
     journal::Journal,
     node,
@@ -30,8 +30,6 @@ use crate::{
 };
 
 const START_MAX: Duration = Duration::from_secs(300);
-/// How long a server that has just been started may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(15);
 const ENDED: &str = "the move has ended, and volumes may have changed since; use `kontiki export`";
 
 #[derive(Args, Debug)]
@@ -93,7 +91,7 @@ async fn check_other_host(journal: &Journal, arguments: &Arguments) -> Result<()
     if !takeover.is_claimed {
         return Ok(());
     }
-    if is_kontiki_answering(&takeover.access).await {
+    if takeover.access.reaches_kontiki().await {
         match node::call(&takeover.access, Method::GET).await {
             Err(error) if error.downcast_ref().is_some_and(kontiki_client::Error::is_expired) => {
                 bail!(ENDED)
@@ -113,15 +111,6 @@ async fn check_other_host(journal: &Journal, arguments: &Arguments) -> Result<()
 
 const NO_ANSWER: &str = "Kontiki does not answer; to go back anyway, add --force on every host, and \
                          run it on the first server last";
-
-async fn is_kontiki_answering(access: &NodeAccess) -> bool {
-    let credentials = &access.credentials();
-    let answered = steps::until(ANSWER_MAX, "", || async {
-        ensure!(!credentials.find(&access.servers, Responder::Kontiki).await.is_empty());
-        Ok(())
-    });
-    answered.await.is_ok()
-}
 
 async fn check_first_server(
     old: &Installation,
@@ -207,7 +196,7 @@ async fn leave(
     access
         .servers
         .extend(State::load(data_dir).ok().flatten().into_iter().flat_map(|state| state.servers));
-    let tells_servers = takeover.is_claimed && (!force || is_kontiki_answering(&access).await);
+    let tells_servers = takeover.is_claimed && (!force || access.reaches_kontiki().await);
     let unless_forced = |outcome: Result<()>| match outcome {
         Err(error) if force => {
             Output.note(&format!("Warning: {error:#}."));

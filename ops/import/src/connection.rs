@@ -14,6 +14,8 @@ use kontiki_client::{Body, Client, ConnectOptions, Route, ServerList};
 use kontiki_pki::API_SERVER_NAME;
 use serde::{Deserialize, Serialize};
 
+/// How long a server that has just been started may take to answer.
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(15);
 const PROBE_MAX: Duration = Duration::from_secs(3);
 const VERSION_BYTES_MAX: usize = 1 << 16;
 
@@ -147,6 +149,15 @@ impl NodeAccess {
             roots: Roots { pem: self.roots.clone() },
             identity: Identity { chain_pem: self.chain.clone(), key_pem: self.key.clone() },
         }
+    }
+
+    pub(crate) async fn reaches_kontiki(&self) -> bool {
+        let credentials = &self.credentials();
+        let answered = crate::steps::until(ANSWER_MAX, "no server answers", || async {
+            anyhow::ensure!(!credentials.find(&self.servers, Responder::Kontiki).await.is_empty());
+            Ok(())
+        });
+        answered.await.is_ok()
     }
 
     pub(crate) fn client(&self) -> Result<Client> {

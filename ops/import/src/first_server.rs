@@ -120,10 +120,10 @@ impl Import<'_> {
         let own_name = NodeAccess::load(&self.old.kubelet_kubeconfig)?.name;
         let mut others = announced_api_servers(&client).await?;
         others.extend(control_nodes(&preparation.plan.objects, &own_name, server.api_port));
-        // Only an address of this host can be bound.
+        let mut own = host::addresses()?;
+        own.push(server.advertised(&server.cluster)?);
         others.retain(|address| {
-            let parsed = address.parse::<SocketAddr>();
-            parsed.is_ok_and(|address| std::net::UdpSocket::bind((address.ip(), 0)).is_err())
+            !address.parse().is_ok_and(|parsed: SocketAddr| own.contains(&parsed.ip()))
         });
         others.sort();
         others.dedup();

@@ -1,6 +1,9 @@
 //! Kontiki's installation on this host.
 
-use std::path::{Path, PathBuf};
+use std::{
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Result, ensure};
 use kontiki_config::Server;
@@ -65,4 +68,10 @@ pub(crate) fn check_ports(server: &Server, old: &Installation) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Returns the addresses of this host's interfaces. Binding an address would prove nothing, since
+/// hosts with keepalived often allow any.
+pub(crate) fn addresses() -> Result<Vec<IpAddr>> {
+    Ok(kontiki_netlink::address::list()?.iter().map(|address| address.local.addr()).collect())
 }

@@ -24,7 +24,7 @@ use crate::{
     host, images,
     journal::{Journal, Takeover},
     old::{Control, Installation, kubelet_folder, network, routes, runtime},
-    pods::{Hooks, Stopper},
+    pods::Stopper,
     server::takeover::Reply,
     settings, steps,
     systemd::{AGENT, SERVER, write_file},
@@ -66,6 +66,13 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let reply = call(&access, Method::GET).await?;
     // The address that has led here may be that of a proxy among the pods that are about to stop.
     access.servers.clone_from(&reply.servers);
+    ensure!(
+        access.reaches_kontiki().await,
+        "this host does not reach the servers at their own addresses, {}; open the way, or give them \
+         another advertise-address in {} and restart them",
+        reply.servers.join(", "),
+        settings::FILE
+    );
     if let Some(refusal) = reply.refusal.as_ref().filter(|_| old.control.is_none()) {
         bail!("the servers would refuse this node: {refusal}");
     }
@@ -93,7 +100,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
         if arguments.wait {
             wait_for_switch(&access).await?;
         }
-        clear(&old, data_dir, reply.record.pod_network).await?;
+        clear(&old, data_dir, &reply).await?;
         takeover.is_cleared = true;
     }
     takeover.is_claimed = true;
@@ -206,6 +213,7 @@ async fn checked_settings(
         let (of_server, server_findings) = settings::of_server(control)?;
         settings.extend(of_server);
         settings.extend(reply.record.server_settings.clone());
+        settings::keep_node_address(&mut settings)?;
         findings.extend(server_findings);
     }
     if !findings.is_empty() {
@@ -260,7 +268,7 @@ async fn wait_for_switch(access: &NodeAccess) -> Result<()> {
 }
 
 /// Stops the old kubelet and its pods, and takes their folder and their rules out of the way.
-async fn clear(old: &Installation, data_dir: &Path, pod_network: Mode) -> Result<()> {
+async fn clear(old: &Installation, data_dir: &Path, reply: &Reply) -> Result<()> {
     runtime::hold_kubelet(old).await?;
     steps::done("Stopped the old kubelet.");
     kubelet_folder::copy_settings(data_dir).await?;
@@ -271,14 +279,14 @@ async fn clear(old: &Installation, data_dir: &Path, pod_network: Mode) -> Result
         write_file(&target, &String::from_utf8_lossy(&text), 0o600)?;
     }
     let runtime = &runtime::connect(old).await?;
-    let stopper = Stopper { runtime, grace: None, hooks: &Hooks::new() };
+    let stopper = Stopper { runtime, grace: None, endings: &reply.endings };
     let stop = || stopper.stop_all(Path::new(kubelet_folder::FOLDER));
     steps::until(STOP_RETRIES_MAX, "cannot stop the pods", stop).await?;
     runtime::stop_own_containerd(old).await?;
     steps::done("Stopped the pods.");
-    kubelet_folder::set_aside()?;
+    kubelet_folder::set_aside().await?;
     steps::done(&format!("Moved the old kubelet's folder to {}.", kubelet_folder::SET_ASIDE));
-    network::remove(old, pod_network != Mode::None).await?;
+    network::remove(old, reply.record.pod_network != Mode::None).await?;
     steps::done("Removed the old network rules.");
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The file of settings that an import writes beside the user's own.
 
-use std::path::Path;
+use std::{net::IpAddr, path::Path};
 
 use anyhow::{Context, Result};
 use kontiki_apiserver::{FrontProxy, Options, Secrets};
@@ -13,6 +13,7 @@ use kontiki_import_plan::{Finding, Settings};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
+    host,
     old::Control,
     systemd::{remove_file, write_file},
 };
@@ -33,6 +34,20 @@ pub(crate) fn of_server(control: &Control) -> Result<(Settings, Vec<Finding>)> {
     names.dedup();
     settings.insert("tls-san".to_owned(), names.into());
     Ok((settings, findings))
+}
+
+/// Gives the node its own address if the API is advertised at another one, as behind NAT. A server's
+/// node would otherwise get the advertised address.
+pub(crate) fn keep_node_address(settings: &mut Settings) -> Result<()> {
+    let advertised = settings.get("advertise-address").and_then(|text| text.as_str()?.parse().ok());
+    let Some(advertised): Option<IpAddr> = advertised else { return Ok(()) };
+    if settings.contains_key("node-ip") || host::addresses()?.contains(&advertised) {
+        return Ok(());
+    }
+    let mut present = kontiki_config::present_addresses(None)?.into_iter();
+    let own = present.find(|address| address.is_ipv4() == advertised.is_ipv4());
+    settings.extend(own.map(|address| ("node-ip".to_owned(), address.to_string().into())));
+    Ok(())
 }
 
 /// Adds the further CAs of clients, in a file at `path`.

@@ -67,7 +67,7 @@ pub struct Plan {
 pub fn plan(mut snapshot: Snapshot, control_plane: &ControlPlane, choices: &Choices) -> Plan {
     let mut findings = readability(&snapshot);
     findings.extend(settings::server_settings(control_plane).1);
-    let control_plane = &control_plane.expanded();
+    let control_plane = &with_default_ranges(control_plane, &snapshot).expanded();
 
     let network = network::decide(&snapshot, control_plane, choices, &mut findings);
     let cluster_settings = ranges::settings(&snapshot, control_plane, &network, &mut findings);
@@ -100,6 +100,21 @@ pub fn plan(mut snapshot: Snapshot, control_plane: &ControlPlane, choices: &Choi
         encrypts_secrets: settings::encrypts_secrets(control_plane),
         replaces_pod_network: network.is_replaced,
     }
+}
+
+/// Adds the ranges that k3s takes by default on hosts that have only IPv6.
+fn with_default_ranges(control_plane: &ControlPlane, snapshot: &Snapshot) -> ControlPlane {
+    let mut control_plane = control_plane.clone();
+    let api = snapshot.find("services", "default", "kubernetes");
+    let address = api.and_then(|service| service["spec"]["clusterIP"].as_str());
+    if control_plane.is_k3s() && address.is_some_and(|address| address.contains(':')) {
+        for (flag, range) in [("cluster-cidr", "fd00:42::/56"), ("service-cidr", "fd00:43::/112")] {
+            if control_plane.k3s.given(flag).is_none() {
+                control_plane.k3s.push(flag, range);
+            }
+        }
+    }
+    control_plane
 }
 
 /// The value of `--controllers`, which turns off what the source turns off.

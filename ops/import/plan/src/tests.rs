@@ -139,6 +139,15 @@ fn nodes_get_the_rights_of_the_proxy_and_no_other_binding_changes() {
 }
 
 #[test]
+fn k3s_on_hosts_with_only_ipv6_has_other_default_ranges() {
+    let api =
+        object("services", "default/kubernetes", json!({"spec": {"clusterIP": "fd00:43::1"}}));
+    let settings = planned(vec![api], &k3s("")).cluster_settings;
+    assert_eq!(settings["cluster-cidr"], serde_json::json!(["fd00:42::/56"]));
+    assert_eq!(settings["service-cidr"], serde_json::json!(["fd00:43::/112"]));
+}
+
+#[test]
 fn every_loss_has_to_be_accepted_by_a_name_that_exists() {
     let findings = [Finding::opens("audit", "A.", "B."), Finding::opens("flags", "C.", "D.")];
     let refusal = |findings: &[Finding], names: &str| {

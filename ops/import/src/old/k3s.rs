@@ -96,8 +96,9 @@ fn control(root: &Path, data_dir: &Path, flags: &Flags) -> Result<Control> {
     };
     let port = api_port(flags, "https-listen-port")?;
     let mut settings = Settings::from([("api-port".to_owned(), port.into())]);
-    let node_ip = flags.all("node-ip").first().and_then(|list| list.split(',').next());
-    if let Some(address) = flags.get("advertise-address").or(node_ip) {
+    let first = |name: &str| flags.all(name).first().and_then(|list| list.split(',').next());
+    let of_node = first("node-external-ip").or(first("node-ip"));
+    if let Some(address) = flags.get("advertise-address").or(of_node) {
         settings.insert("advertise-address".to_owned(), address.into());
     }
     let names = flags.all("tls-san").iter().flat_map(|list| list.split(','));

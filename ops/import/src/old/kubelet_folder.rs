@@ -80,14 +80,14 @@ pub(crate) fn check() -> Result<()> {
 }
 
 /// Unmounts the volumes of the stopped pods, and renames the folder. Nothing in it is deleted.
-pub(crate) fn set_aside() -> Result<()> {
+pub(crate) async fn set_aside() -> Result<()> {
     if is_set_aside() || !Path::new(FOLDER).exists() {
         return Ok(());
     }
     let real = fs::canonicalize(FOLDER)?;
     // A volume that stayed mounted would be mounted twice, or be written from two nodes later.
-    unmount_below(&real.join("pods"))?;
-    unmount_below(&real.join("plugins"))?;
+    unmount_below(&real.join("pods")).await?;
+    unmount_below(&real.join("plugins")).await?;
     rename(Path::new(FOLDER), Path::new(SET_ASIDE))
         .with_context(|| format!("cannot rename {FOLDER} to {SET_ASIDE}"))
 }

@@ -11,7 +11,7 @@ use tokio::net::UnixStream;
 
 use super::Installation;
 use crate::{
-    pods::{Hooks, Stopper, is_ready},
+    pods::{Stopper, is_ready},
     steps,
 };
 
@@ -100,8 +100,7 @@ pub(super) async fn stop_components(old: &Installation, components: &[&str]) -> 
         let component = sandbox.labels.get("component").map_or("", String::as_str);
         is_static && components.contains(&component)
     };
-    let stopper =
-        Stopper { runtime: &runtime, grace: Some(CONTROL_PLANE_GRACE), hooks: &Hooks::new() };
+    let stopper = Stopper { runtime: &runtime, grace: Some(CONTROL_PLANE_GRACE), endings: &[] };
     // The kubelet may be restarting one of them at this moment.
     steps::until(RUNTIME_MAX, "cannot stop the old control plane", || async {
         stopper.stop(&is_wanted).await?;

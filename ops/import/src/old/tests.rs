@@ -149,7 +149,10 @@ fn k3s_has_the_flags_of_its_variables_its_files_and_its_unit() {
         ("/etc/systemd/system/k3s.service", unit),
         ("/etc/systemd/system/k3s.service.env", variables),
         ("/etc/rancher/k3s/config.yaml", "tls-san: [a]\nresolv-conf: /wins\nhttps-listen-port: 1"),
-        ("/etc/rancher/k3s/config.yaml.d/1.YML", "tls-san+: b\nhttps-listen-port: 7443\n"),
+        (
+            "/etc/rancher/k3s/config.yaml.d/1.YML",
+            "node-external-ip: 192.0.2.1\nnode-ip: 10.0.0.1\ntls-san+: b\nhttps-listen-port: 7443\n",
+        ),
         ("/etc/rancher/k3s/config.yaml.d/2.yaml", "# nothing\n"),
         ("/etc/rancher/k3s/config.yaml.d/zz-kontiki-import.yaml", "disable-apiserver: true\n"),
         ("/srv/my k3s/server/tls/server-ca.key", ""),
@@ -157,6 +160,7 @@ fn k3s_has_the_flags_of_its_variables_its_files_and_its_unit() {
     let old = Installation::below(root.path()).unwrap();
     let control = old.control.unwrap();
     assert_eq!(control.settings["tls-san"], serde_json::json!(["a", "b", "c"]));
+    assert_eq!(control.settings["advertise-address"], "192.0.2.1");
     assert_eq!(control.ports, [7443, 7444]);
     assert_eq!(control.plane.k3s.get("resolv-conf"), Some("/wins"));
     assert_eq!(old.further_servers, ["first:6443"]);

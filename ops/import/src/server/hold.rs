@@ -3,6 +3,7 @@
 
 use std::{
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -11,7 +12,7 @@ use kontiki_api::import::{RECORD_NAME, RECORD_NAMESPACE};
 use kontiki_apiserver::ApiServer;
 use kontiki_base::tasks::{Tasks, leadership::FenceReceiver};
 use kontiki_client::Client;
-use kontiki_pki::Secrets;
+use kontiki_membership::server::rotation::ServerKeys;
 use tokio::sync::watch;
 
 use crate::{
@@ -28,20 +29,18 @@ pub fn held_fence(
     fence: FenceReceiver,
     api: &ApiServer,
     client: Client,
-    secrets: &Secrets,
+    keys: Arc<ServerKeys>,
     data_dir: &Path,
     tasks: &Tasks,
 ) -> Result<FenceReceiver> {
     if api.caches().get("", "configmaps", RECORD_NAMESPACE, RECORD_NAME).is_none() {
         return Ok(fence);
     }
-    let clients = secrets.cluster.client_authority().unwrap_or_else(|| secrets.cluster.signer());
-    let credentials = Credentials::administrator(&clients, secrets.cluster.roots())?;
     let marker = data_dir.join(host::ENDED);
     let (held, receiver) = watch::channel(None);
     tasks.spawn_permanent("hold for the old cluster", (), move |(), tasks| {
         let (is_clear_sender, is_clear) = watch::channel(false);
-        let probing = probe(client.clone(), credentials.clone(), is_clear_sender, marker.clone());
+        let probing = probe(client.clone(), keys.clone(), is_clear_sender, marker.clone());
         let passing = pass_on(fence.clone(), is_clear, held.clone());
         async move {
             let both = Box::pin(futures::future::join(probing, passing));
@@ -54,7 +53,7 @@ pub fn held_fence(
 /// Reports whether no old API server answers, until the move has ended.
 async fn probe(
     client: Client,
-    credentials: Credentials,
+    keys: Arc<ServerKeys>,
     is_clear: watch::Sender<bool>,
     marker: PathBuf,
 ) {
@@ -63,8 +62,13 @@ async fn probe(
         match Record::find(&client).await {
             Ok(None | Some(Record { is_finishing: true, .. })) => break,
             Ok(Some(record)) => {
-                let found =
-                    credentials.find(&record.old_api_servers, Responder::OldApiServer).await;
+                let found = match credentials(&keys).await {
+                    Ok(own) => own.find(&record.old_api_servers, Responder::OldApiServer).await,
+                    Err(error) => {
+                        tracing::warn!("cannot ask the old API servers: {error:#}");
+                        answering.clone()
+                    }
+                };
                 if !found.is_empty() && found != answering {
                     tracing::warn!(
                         "scheduler and controllers wait, because the old API server at {} answers; \
@@ -87,6 +91,14 @@ async fn probe(
     if let Err(error) = kontiki_files::write_private(&marker, "") {
         tracing::warn!("cannot note that the move has ended: {error:#}");
     }
+}
+
+/// Issues credentials with the present keys. After a rotation, Kontiki's own servers would refuse
+/// earlier ones, and so look like old API servers.
+async fn credentials(keys: &ServerKeys) -> Result<Credentials> {
+    let cluster = keys.secrets().await.cluster;
+    let clients = cluster.client_authority().unwrap_or_else(|| cluster.signer());
+    Credentials::administrator(&clients, cluster.roots())
 }
 
 /// Copies each change of the fence, or withholds it.

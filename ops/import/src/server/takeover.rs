@@ -24,7 +24,10 @@ use kontiki_membership::{
 use kontiki_routes::{Handler, HandlerResult, Route, calling_node};
 use serde::{Deserialize, Serialize};
 
-use crate::record::{HAS_ENDED, Record, has_agent};
+use crate::{
+    pods::Ending,
+    record::{HAS_ENDED, Record, has_agent},
+};
 
 /// The namespace of the Leases of nodes.
 pub(crate) const LEASES: &str = "kube-node-lease";
@@ -42,6 +45,8 @@ pub(crate) struct Reply {
     pub(crate) addresses: Vec<IpAddr>,
     /// Whether Kontiki's kubelet has reported the node.
     pub(crate) has_agent: bool,
+    /// How to stop the node's containers. Only the answer to a GET has this.
+    pub(crate) endings: Vec<Ending>,
     /// Why an agent would get no certificate for this node. It has to know before its pods stop.
     pub(crate) refusal: Option<String>,
 }
@@ -74,6 +79,12 @@ impl Handler for Takeovers {
                 _ => {}
             }
         }
+        let mut endings = Vec::new();
+        if request.method() == Method::GET {
+            let own = ListOptions::default().fields(&format!("spec.nodeName={name}"));
+            let pods = self.client.list::<Pod>(&own).await.map_err(|error| failed(error.into()))?;
+            endings.extend(pods.items.iter().flat_map(Ending::of));
+        }
         let has_agent = node.as_ref().is_some_and(has_agent);
         let node = node.unwrap_or_default().to_value();
         let status = &node["status"];
@@ -87,6 +98,7 @@ impl Handler for Takeovers {
             refusal: self.operations.check_agent(name, &addresses, source_address(request)).err(),
             addresses,
             has_agent,
+            endings,
         })
     }
 }
