@@ -94,10 +94,12 @@ impl Converter {
             }
             ("", "PersistentVolume") => object = self.volumes.convert(object)?,
             ("", "Service") if (meta::namespace(&object), meta::name(&object)) == API_SERVICE => {
-                if let Some((port, target)) =
-                    self.api_port.zip(object.pointer_mut("/spec/ports/0/targetPort"))
-                {
-                    *target = json!(port);
+                if let Some(target) = object.pointer_mut("/spec/ports/0/targetPort") {
+                    // The endpoints have the current port, unless no server has announced itself.
+                    self.api_port = self.api_port.or(target.as_u64());
+                    if let Some(port) = self.api_port {
+                        *target = json!(port);
+                    }
                 }
             }
             (RBAC_GROUP, "ClusterRole") => rights::narrow_role(&mut object),
