@@ -89,8 +89,11 @@ const DIFFERENCES: &[(&[Stage], &str, &str)] = &[
     (&[Exported], "* kube-system/kube-proxy-*|CertificateSigningRequest csr-*", "added"),
     (&[Exported], "Lease *|APIService *|Secret kube-system/bootstrap-token-*", REPLACED),
     (&[Exported], "FlowSchema endpoint-controller|FlowSchema workload-leader-election", "removed"),
+    (&[Exported], "ClusterRole* system:network-policy-agent", "removed"),
+    (&[Exported], "ClusterRoleBinding system:node-proxier", "/subjects"),
+    (&[Exported], "Endpoints default/kubernetes|EndpointSlice default/kubernetes", REPLACED),
     (&[Exported], "ConfigMap kube-public/cluster-info", "/data/jws-kubeconfig-*"),
-    (&[Exported], "Node *|EndpointSlice default/kubernetes", "/metadata/annotations/kontiki.dev/*"),
+    (&[Exported], "Node *", "/metadata/annotations/kontiki.dev/*"),
     (&[Exported], "StorageClass local", "/metadata/annotations/storageclass.kubernetes.io/is-default-class"),
     (&[Exported], "PersistentVolume * of notes", "/spec/local/*|/spec/persistentVolumeReclaimPolicy"),
 ];

@@ -14,13 +14,7 @@ use super::{
     witness::Witness,
 };
 
-/// Removes the cluster that was imported. The hosts keep their programs, images and volumes.
-const FORGET: &str = "
-    rm -rf /etc/kubernetes/{*.conf,pki,manifests/*,manifests.*} /var/lib/{etcd,kubelet,cni} /etc/cni/net.d/*
-    rm /etc/systemd/system/kubelet.service.d/kontiki-import.conf
-    systemctl daemon-reload
-    systemctl start containerd
-";
+const SET_ASIDE: &str = "sh $1/set-aside.sh; systemctl start containerd";
 const RESTORE: &str = "
     cp -r $1/pki /etc/kubernetes/
     etcdctl snapshot restore $1/snapshot.db --data-dir /var/lib/etcd --name $HOSTNAME \
@@ -38,18 +32,17 @@ pub(super) fn leave(site: &Site, witness: &mut Witness, network: Network) -> Res
     let first = site.first();
     let folder = site.file("export");
     witness.begin_again()?;
-    site.kontiki(first, &format!("export {folder}"))?;
+    site.kontiki(first, &format!("export {folder} --unencrypted"))?;
     site.reboot()?;
     for host in site.lab.hosts() {
-        site.script(host, FORGET, &[])?;
+        site.script(host, SET_ASIDE, &[&folder])?;
     }
     site.script(first, RESTORE, &[&folder, &format!("https://{}:2380", first.address())])?;
 
     let settings = Settings::new(site, &Versions::read(site)?)?;
     let exported = fs::read_to_string(format!("{folder}/kubeadm.yaml"))?;
     let file = site.write("init.yaml", &complete(&exported, &settings.init)?)?;
-    // The imported CoreDNS is still there, with rules that suit its version.
-    let flags = format!("{TOLERATED},DirAvailable--var-lib-etcd --skip-phases=addon/coredns");
+    let flags = format!("{TOLERATED},DirAvailable--var-lib-etcd");
     site.line(first, &format!("kubeadm init --config={file} {flags}"))?;
     site.progress.log("upstream's control plane serves the export");
 

@@ -14,6 +14,7 @@ const BACK: &str = "import back --yes";
 pub(super) fn run(site: &Site) -> Result<()> {
     ensure!(site.control_nodes().len() == 1, "this scenario takes only --control-nodes 1");
     let mut witness = Witness::new(site)?;
+    go_back_halfway(site, &mut witness)?;
     for step in 1.. {
         site.progress.heading(&format!("Kills on the first server after step {step}"));
         if !kill_on_first_server(site, &mut witness, step)? {
@@ -32,6 +33,18 @@ pub(super) fn run(site: &Site) -> Result<()> {
     site.kontiki(site.first(), BACK)?;
     witness.check(Stage::Returned)?;
     witness.conclude()
+}
+
+/// Goes back with only the worker taken over. The control node's kube-proxy runs all the time, and
+/// must learn the new addresses of the worker's pods, although it has seen Kontiki's revisions.
+fn go_back_halfway(site: &Site, witness: &mut Witness) -> Result<()> {
+    site.progress.heading("Go back from a move that is half done");
+    site.kontiki(site.first(), IMPORT)?;
+    site.kontiki(site.worker(), TAKE_OVER)?;
+    witness.await_service()?;
+    site.kontiki(site.worker(), BACK)?;
+    site.kontiki(site.first(), BACK)?;
+    witness.check(Stage::Returned)
 }
 
 /// Returns whether any of the commands has this step.
