@@ -55,9 +55,15 @@ pub(super) fn build(site: &Site) -> Result<()> {
 /// Imports the cluster, takes it over, and goes back.
 pub(super) fn run(site: &Site) -> Result<()> {
     let mut witness = Witness::new(site)?;
+    // The store gets a disk of its own, so its folder can be neither renamed nor removed.
+    let mount =
+        "mkdir /var/lib/fast; mount -o bind,X-mount.mkdir /var/lib/fast /var/lib/kontiki/store";
+    site.script(site.first(), mount, &[])?;
     steps::check(site, &mut witness)?;
     let at_import = witness.baseline.clone();
     steps::import(site, &mut witness, KUBELET_CONFIG)?;
+    // A k3s that restarts while it is refused starts no containerd, but its pods run on.
+    site.line(site.worker(), "systemctl restart k3s-agent")?;
     steps::take_over(site, &mut witness, Network::Files)?;
     let lan = site.lab.lan();
     let curl =

@@ -24,6 +24,7 @@ run() {
 
 # The API server gets no time to drain its clients, because in k3s it ends with the process.
 end() {
+    [ -v "running[containerd]" ] || exit
     kill "${running[containerd]}" ${running[etcd]:+"${running[etcd]}"}
     for name in "${!running[@]}"; do
         [[ $name = containerd || $name = etcd ]] || kill -KILL "${running[$name]}"
@@ -100,6 +101,11 @@ forward() {
     exec busybox nc -ll -p "$port" -e busybox nc "${server%:*}" "${server#*:}"
 }
 
+is_old_server() {
+    kubectl --kubeconfig="$agent/kubelet.kubeconfig" --server="$(setting server)" --request-timeout=2s \
+        get --raw=/version 2>/dev/null | grep -q k3s
+}
+
 # Each node has the link of flannel, with a hardware address that follows from the node's range.
 flannel() {
     local name range peer link=(dev flannel.1)
@@ -121,6 +127,8 @@ flannel() {
 }
 
 trap end TERM
+# An agent gets its settings from a server before it starts anything. Kontiki has none for it.
+while [ "$0" = agent ] && [ -e $agent/kubelet.kubeconfig ] && ! is_old_server; do sleep 1; done
 run containerd --config=$agent/etc/containerd/config.toml
 run flannel
 [ "$0" = agent ] || start_etcd
