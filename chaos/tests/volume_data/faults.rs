@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use kontiki_chaos::volume_data::{Database, Disks, Stage, text};
-use kontiki_lab::{Daemon, LOCAL_VOLUMES, Signal, cluster::product};
+use kontiki_lab::{Daemon, Signal, cluster::product};
 use kontiki_testkit::Wait;
 
 use super::{
@@ -134,11 +134,7 @@ fn faults_during_adoptions_lose_no_row() -> Result<()> {
 fn interrupt_adoption(database: &Database<'_>, fault: Option<Fault<'_>>) -> Result<()> {
     let stage = database.stage;
     let line = format!("volume adopt data-db-0 -n {}", database.namespace);
-    // Until the new image is mounted, its loop device would outlast the lab's power cut, as it does
-    // no real one, and would hold the host's disk.
-    let script = "losetup --noheadings --output AUTOCLEAR --associated $0/tmp/copy-*[0-9]; true";
-    let is_copying =
-        || Ok(stage.host("w1")?.run(&["sh", "-c", script, LOCAL_VOLUMES])?.trim() == "1");
+    let is_copying = || Ok(stage.files("w1")?.iter().any(|file| file.starts_with("tmp/")));
     let is_stopping = || Ok(database.get("pod db-0")?["metadata"]["deletionTimestamp"].is_string());
     database.under_writes(|| {
         if let Some(fault) = fault {

@@ -98,16 +98,26 @@ impl Adopt {
         others.retain(|other| other.name() != volume.name());
         checks::no_other_volume(&folder, node, &others)?;
         let users = users(client, &ObjectKey::from_object(claim)).await?;
+        let mut hazards = Vec::new();
         if !self.force {
             let fields = format!(
                 "status.phase!=Succeeded,status.phase!=Failed,spec.nodeName={}",
                 folder.node
             );
             let neighbours = client.list::<Pod>(&ListOptions::default().fields(&fields)).await?;
-            checks::no_other_writer(&folder, &neighbours.items)?;
-            checks::no_new_group(&folder, &users)?;
+            let writers =
+                neighbours.items.chunks(1).map(|pod| checks::no_other_writer(&folder, pod));
+            hazards.extend(writers.filter_map(Result::err));
+            hazards.extend(checks::no_new_group(&folder, &users).err());
         }
-        pods::check_replaceable(client, &users, self.force, Replacement::OnTheSameNode).await?;
+        for pod in users.chunks(1) {
+            let checked =
+                pods::check_replaceable(client, pod, self.force, Replacement::OnTheSameNode);
+            hazards.extend(checked.await.err());
+        }
+        // One --force accepts all of them, so the user has to see all of them first.
+        let reasons: Vec<String> = hazards.iter().map(|hazard| format!("{hazard:#}")).collect();
+        ensure!(reasons.is_empty(), "{}", reasons.join("\n"));
         let is_written = Write::replace(&adopted).send(client).await?;
         ensure!(is_written, "it has just changed; run the command again");
         Ok(())

@@ -127,8 +127,8 @@ async fn supervise(
         }
     }
     anyhow!(
-        "node {} has copied nothing for {limit:?}, because it is unreachable or a pod still has \
-         the folder; run `kontiki volume adopt` again",
+        "node {} has copied nothing for {limit:?}, because it is unreachable, a pod still has the \
+         folder, or its files take that long to count; run `kontiki volume adopt` again",
         adoption.folder.node
     )
 }

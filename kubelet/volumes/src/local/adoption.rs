@@ -177,7 +177,7 @@ async fn fill(
         mount_point: Some(mount_point.0.clone()),
         options: vec!["nodev".to_owned(), "nosuid".to_owned()],
     };
-    image.attach().await.map_err(io::Error::other)?;
+    image.mount_temporary(&mount_point.0).await.map_err(io::Error::other)?;
 
     let cancelled = CancellationToken::new();
     let _cancel_on_drop = cancelled.clone().drop_guard();

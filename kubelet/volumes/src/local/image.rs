@@ -82,6 +82,16 @@ impl Image {
         Ok(device)
     }
 
+    /// Attaches and mounts a temporary image in one step. No later kubelet looks for its loop device,
+    /// so the device must end with the mount even if this one is killed.
+    pub(super) async fn mount_temporary(&self, mount_point: &Path) -> Result<(), Error> {
+        self.run_mount(&self.file, mount_point, "loop").await?;
+        if let Some(device) = self.device().await? {
+            self.prefer_direct_io(&device).await;
+        }
+        Ok(())
+    }
+
     /// Attaches the image to a loop device, or returns the device that it is already attached to.
     async fn attach_device(&self) -> Result<PathBuf, Error> {
         let arguments = ["--find", "--show", "--nooverlap"].map(OsString::from);
@@ -114,19 +124,8 @@ impl Image {
 
     async fn mount(&self, device: &Path, mount_point: &Path) -> Result<(), Error> {
         check_before_mount(device).await?;
-        let path = mount_point.to_owned();
-        in_background(move || fs::create_dir_all(path)).await?;
         // With `discard`, deleted files free space on the node's disk.
-        let options = [&["discard".to_owned()], &self.options[..]].concat().join(",");
-        let arguments: [OsString; 6] = [
-            "-t".into(),
-            "ext4".into(),
-            "-o".into(),
-            options.into(),
-            device.into(),
-            mount_point.into(),
-        ];
-        program::run("mount", &arguments, LIMIT).await?;
+        self.run_mount(device, mount_point, "discard").await?;
         // The file system may still be frozen, for example if the node's container was killed
         // during a copy. Unmounting does not thaw it.
         let file = self.file.clone();
@@ -134,6 +133,16 @@ impl Image {
         // Detaching a mounted loop device only sets its autoclear flag, so the kernel frees it at
         // the last unmount.
         program::run("losetup", &["--detach".into(), device.as_os_str().to_owned()], LIMIT).await?;
+        Ok(())
+    }
+
+    async fn run_mount(&self, source: &Path, target: &Path, option: &str) -> Result<(), Error> {
+        let path = target.to_owned();
+        in_background(move || fs::create_dir_all(path)).await?;
+        let options = [&[option.to_owned()], &self.options[..]].concat().join(",");
+        let arguments: [OsString; 6] =
+            ["-t".into(), "ext4".into(), "-o".into(), options.into(), source.into(), target.into()];
+        program::run("mount", &arguments, LIMIT).await?;
         Ok(())
     }
 
