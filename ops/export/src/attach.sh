@@ -43,6 +43,11 @@ attach() {
         [ "$device" = "$(readlink "$link")" ] || fail "$image is in use as $device; reboot first"
         return
     fi
+    if [ -b "$link" ] && losetup "$(readlink "$link")" >/dev/null 2>&1; then
+        fail "$link is attached to another file than $image, and has the newest data if that file \
+was moved; stop its pod, and copy the device over the image before you reboot"
+        return
+    fi
     mkdir -p "$links" && rm -f "$link" && device=$(losetup --find --show "$image") &&
         prefer_direct_io && ln -s "$device" "$link" || fail "cannot attach $image"
 }

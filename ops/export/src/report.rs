@@ -1,6 +1,6 @@
 //! The text that tells what Kubernetes needs besides the export. Pure.
 
-use kontiki_api::pod_network::Mode;
+use kontiki_api::{KUBERNETES_VERSION, pod_network::Mode};
 use kontiki_command::render::printable;
 use kontiki_config::{ClusterSettings, Component};
 use kontiki_pki::Secrets;
@@ -67,12 +67,17 @@ pub(crate) fn needs(
     converter: &Converter,
     is_from_backup: bool,
 ) -> String {
-    let mut lines = vec![
-        "A container runtime such as containerd, the kubelet and kubeadm on each host.".to_owned(),
-    ];
-    if settings.pod_network != Mode::None {
-        lines.push("A network plugin: install one that uses the podCIDRs of the Nodes.".to_owned());
-    }
+    let mut lines = vec![format!(
+        "Programs: containerd or another runtime, and the kubelet and kubeadm of {KUBERNETES_VERSION} \
+         on each host; etcdutl on the first control node."
+    )];
+    let network = if settings.pod_network == Mode::None {
+        "Your network plugin: unless its pods write its settings, copy them back from \
+         /etc/cni/net.d.before-export after step 3."
+    } else {
+        "A network plugin: install one that uses the podCIDRs of the Nodes."
+    };
+    lines.push(network.to_owned());
     if settings.runs(Component::Proxy) {
         lines.push("kube-proxy: kubeadm installs it.".to_owned());
     }
@@ -94,8 +99,9 @@ pub(crate) fn needs(
              names of --tls-san and the address of --vip. Nothing announces that address any more, \
              so install something like kube-vip.",
             "Settings of nodes are not exported: give the runtime what registries.yaml says, the \
-             runtime handlers and the images that you had imported, and the kubelet its static pods \
-             and its settings. kubeadm.yaml has `failSwapOn: false`, as is Kontiki's default.",
+             runtime handlers and the images that you had imported, and the kubelet its static pods, \
+             its settings, `seccomp` and `config.json`. kubeadm.yaml has `failSwapOn: false`, as is \
+             Kontiki's default.",
         ]
         .map(str::to_owned),
     );
@@ -127,8 +133,8 @@ fn volumes(volumes: &Volumes) -> String {
         return String::new();
     }
     let mut text = "\n## Volumes\n\n\
-        The export has no data of volumes, and `kontiki reset` deletes it: first move the images out \
-        of Kontiki's folder, and name their new one in attach-volumes.service. That unit attaches \
+        The export has no data of volumes. Move the images out of Kontiki's folder before they are \
+        attached, and name their new one in attach-volumes.service. That unit attaches \
         each image as /dev/kontiki/VOLUME, where its PersistentVolume now points. Pods wait until \
         then. To read a file system by hand: `mount -o loop,ro IMAGE /mnt`.\n\n\
         If a volume fails over, moves or is adopted after the export, pods would get old data. \
@@ -175,5 +181,11 @@ mod tests {
         assert!(!run("none"));
         assert_eq!(fs::read_to_string(at("var/lib/etcd/member")).unwrap(), "new");
         assert_eq!(fs::read_to_string(at("var/lib/etcd.before-export/member")).unwrap(), "old");
+
+        // A host that had no cluster before gets no folders with that ending.
+        for path in ["var/lib/etcd.before-export", "var/lib/kubelet.before-export"] {
+            fs::remove_dir_all(at(path)).unwrap();
+        }
+        assert!(!run("none") && at("var/lib/etcd/member").exists());
     }
 }

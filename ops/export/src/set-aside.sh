@@ -20,9 +20,16 @@ exists() {
 set -- var/lib/etcd etc/kubernetes/manifests etc/kubernetes/*.conf etc/kubernetes/pki \
     var/lib/kubelet var/lib/cni etc/cni/net.d \
     etc/systemd/system/kubelet.service.d/kontiki-import.conf
+marker=etc/kubernetes/set-aside.before-export
 for path; do
-    if exists "$path" && exists "$path.before-export"; then
-        echo "/$path.before-export exists, so this script has run here before; /$path stays" >&2
+    for earlier in "$marker" "$path.before-export"; do
+        if exists "$path" && exists "$earlier"; then
+            echo "/$earlier exists, so this script has run here before; /$path stays" >&2
+            exit 1
+        fi
+    done
+    if [ ! -L "$path" ] && mountpoint -q "$path"; then
+        echo "/$path is a mount point; unmount it, and take it out of /etc/fstab" >&2
         exit 1
     fi
 done
@@ -32,4 +39,5 @@ for path; do
     fi
 done
 mkdir -p etc/kubernetes/manifests etc/cni/net.d
+touch "$marker"
 systemctl daemon-reload
