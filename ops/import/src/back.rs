@@ -5,6 +5,7 @@
 //! runs anywhere.
 
 mod removal;
+mod watches;
 
 use std::{path::Path, time::Duration};
 
@@ -56,6 +57,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     }
     let old = Installation::find()?;
     host::unpack_programs(data_dir)?;
+    let was_serving = SERVER.is_active().await;
     if !entries.is_going_back {
         match &entries.first_server {
             Some(first) if first.has_started => {
@@ -68,10 +70,10 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
         steps::done("Checked that this host can go back.");
     }
     if journal.entries.first_server.is_some() {
-        removal::run(&old, &journal, data_dir).await?;
+        removal::run(&old, &journal, data_dir, was_serving).await?;
         return start_old_control_plane(&old, journal).await;
     }
-    leave(&old, &mut journal, data_dir, arguments.force).await?;
+    leave(&old, &mut journal, data_dir, arguments.force, was_serving).await?;
     conclude_on_other_host(journal)
 }
 
@@ -189,6 +191,7 @@ async fn leave(
     journal: &mut Journal,
     data_dir: &Path,
     force: bool,
+    was_serving: bool,
 ) -> Result<()> {
     let takeover = journal.entries.takeover.clone().context("this node was not taken over")?;
     let mut access = takeover.access;
@@ -209,7 +212,7 @@ async fn leave(
         unless_forced(leave_store(control, &access).await)?;
         steps::done("Left the store.");
     }
-    removal::run(old, journal, data_dir).await?;
+    removal::run(old, journal, data_dir, was_serving).await?;
     if let Some(control) = old.control.as_ref().filter(|_| tells_servers) {
         // A server that was still starting may have joined in between.
         unless_forced(leave_store(control, &access).await)?;

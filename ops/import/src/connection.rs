@@ -13,6 +13,7 @@ use kontiki_base::{
 use kontiki_client::{Body, Client, ConnectOptions, Route, ServerList};
 use kontiki_pki::API_SERVER_NAME;
 use serde::{Deserialize, Serialize};
+use tokio::net::TcpStream;
 
 /// How long a server that has just been started may take to answer.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(15);
@@ -58,7 +59,7 @@ impl Credentials {
 
     pub(crate) async fn probe(&self, address: &str) -> Responder {
         let probe = async {
-            match tokio::net::TcpStream::connect(address).await {
+            match TcpStream::connect(address).await {
                 Ok(_) => self.ask_version(address).await.unwrap_or(Responder::Unreachable),
                 Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
                     Responder::Nobody
@@ -83,6 +84,20 @@ impl Credentials {
         let body = Limited::new(body, VERSION_BYTES_MAX).collect().await.ok()?.to_bytes();
         Some(responder(head.status, &String::from_utf8_lossy(&body)))
     }
+}
+
+/// Returns whether one of the addresses takes a connection.
+pub(crate) async fn accepts_any(addresses: &[String]) -> bool {
+    let accepted = crate::steps::until(ANSWER_MAX, "no port is open", || async {
+        for address in addresses {
+            let connected = tokio::time::timeout(PROBE_MAX, TcpStream::connect(address)).await;
+            if matches!(connected, Ok(Ok(_))) {
+                return Ok(());
+            }
+        }
+        anyhow::bail!("tried {}", addresses.join(", "))
+    });
+    accepted.await.is_ok()
 }
 
 fn responder(status: StatusCode, body: &str) -> Responder {

@@ -7,7 +7,6 @@ use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use kontiki_api::meta;
-use kontiki_base::fs::rename;
 use kontiki_client::Client;
 use kontiki_command::output::Output;
 use kontiki_import_plan::{Choices, Imported, Settings};
@@ -243,12 +242,15 @@ impl Import<'_> {
         let staging = self.data_dir.join(STAGING);
         for name in ["store", "pki"].into_iter().filter(|name| staging.join(name).exists()) {
             let target = self.data_dir.join(name);
-            rename(&staging.join(name), &target).with_context(|| {
-                format!(
-                    "cannot create {}; unmount or remove it, and run this again",
-                    target.display()
-                )
+            let staged = staging.join(name);
+            host::move_folder(&staged, &target).await.with_context(|| {
+                format!("cannot fill {}; make room there, and run this again", target.display())
             })?;
+            // A second run must not copy it over a store that a server has opened meanwhile.
+            if staged.exists() {
+                fs::remove_dir_all(&staged)?;
+                kontiki_base::fs::sync_directory(&staging)?;
+            }
         }
         let _ = fs::remove_dir(staging);
         ensure!(

@@ -1,18 +1,20 @@
 //! Kontiki's installation on this host.
 
 use std::{
+    fs,
     net::IpAddr,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Result, ensure};
+use kontiki_base::fs::rename;
 use kontiki_config::Server;
 use kontiki_json::Value;
 use kontiki_membership::join::state::{DataDirectory, State};
 
 use crate::{
     old::Installation,
-    systemd::{AGENT, SERVER, Unit},
+    systemd::{self, AGENT, SERVER, Unit},
 };
 
 /// The file in the data folder by which a server remembers that it has seen the move end.
@@ -33,6 +35,7 @@ pub(crate) async fn check_unused(unit: Unit, data_dir: &Path) -> Result<()> {
     );
     let is_used = State::load(data_dir)?.is_some()
         || data_dir.join("pki/ca.crt").exists()
+        || data_dir.join("store/state").exists()
         || SERVER.is_active().await
         || AGENT.is_active().await;
     ensure!(
@@ -70,8 +73,35 @@ pub(crate) fn check_ports(server: &Server, old: &Installation) -> Result<()> {
     Ok(())
 }
 
+/// Renames a folder, or copies it if either end is a disk of its own, as a store may have. After a
+/// copy, the caller deletes `from`.
+pub(crate) async fn move_folder(from: &Path, to: &Path) -> Result<()> {
+    if rename(from, to).is_ok() {
+        return Ok(());
+    }
+    let real = fs::canonicalize(to).unwrap_or_else(|_| to.to_owned());
+    systemd::run(Path::new("cp"), &[Path::new("-aT"), from, &real], "").await?;
+    kontiki_files::sync_tree(&real)
+}
+
 /// Returns the addresses of this host's interfaces. Binding an address would prove nothing, since
 /// hosts with keepalived often allow any.
 pub(crate) fn addresses() -> Result<Vec<IpAddr>> {
     Ok(kontiki_netlink::address::list()?.iter().map(|address| address.local.addr()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_store_moves_into_a_link_to_a_disk() {
+        let root = tempfile::tempdir().unwrap();
+        let at = |path: &str| root.path().join(path);
+        systemd::write_file(&at("staged/state/CURRENT"), "1", 0o600).unwrap();
+        fs::create_dir_all(at("disk/lost+found")).unwrap();
+        std::os::unix::fs::symlink("disk", at("store")).unwrap();
+        move_folder(&at("staged"), &at("store")).await.unwrap();
+        assert_eq!(fs::read_to_string(at("disk/state/CURRENT")).unwrap(), "1");
+    }
 }

@@ -20,7 +20,7 @@ use kontiki_netproxy::pod_network::Mode;
 use kontiki_pki::token::{Role, Token};
 
 use crate::{
-    connection::{NodeAccess, Responder},
+    connection::{self, NodeAccess, Responder},
     host, images,
     journal::{Journal, Takeover},
     old::{Control, Installation, kubelet_folder, network, routes, runtime},
@@ -66,16 +66,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let reply = call(&access, Method::GET).await?;
     // The address that has led here may be that of a proxy among the pods that are about to stop.
     access.servers.clone_from(&reply.servers);
-    ensure!(
-        access.reaches_kontiki().await,
-        "this host does not reach the servers at their own addresses, {}; open the way, or give them \
-         another advertise-address in {} and restart them",
-        reply.servers.join(", "),
-        settings::FILE
-    );
-    if let Some(refusal) = reply.refusal.as_ref().filter(|_| old.control.is_none()) {
-        bail!("the servers would refuse this node: {refusal}");
-    }
+    check_welcome(&old, &access, &reply).await?;
     host::unpack_programs(data_dir)?;
     let mut settings =
         checked_settings(&old, &access, &reply, &arguments.accept, is_first_server).await?;
@@ -147,6 +138,30 @@ fn check_order(old: &Installation, journal: &Journal) -> Result<()> {
     Ok(())
 }
 
+/// Fails if this host could not join the servers, which has to be known before its pods stop.
+async fn check_welcome(old: &Installation, access: &NodeAccess, reply: &Reply) -> Result<()> {
+    let out_of_reach = |addresses: &[String]| {
+        format!(
+            "this host does not reach the servers at their own addresses, {}; open these ports \
+             between all nodes, or set another advertise-address on each control node (in {} where \
+             that exists, else in /etc/kontiki/config.yaml) and restart the servers",
+            addresses.join(", "),
+            settings::FILE
+        )
+    };
+    ensure!(access.reaches_kontiki().await, out_of_reach(&reply.servers));
+    if old.control.is_some() {
+        // The old etcd may have used a private network, and only the API a public address.
+        ensure!(connection::accepts_any(&reply.peers).await, out_of_reach(&reply.peers));
+        return Ok(());
+    }
+    // The servers judge the address that a request comes from, which a load balancer has hidden so far.
+    match call(access, Method::GET).await?.refusal {
+        Some(refusal) => bail!("the servers would refuse this node: {refusal}"),
+        None => Ok(()),
+    }
+}
+
 /// Returns the old kubelet's credentials, with the addresses at which Kontiki answers.
 async fn find_servers(
     old: &Installation,
@@ -213,7 +228,7 @@ async fn checked_settings(
         let (of_server, server_findings) = settings::of_server(control)?;
         settings.extend(of_server);
         settings.extend(reply.record.server_settings.clone());
-        settings::keep_node_address(&mut settings)?;
+        settings::choose_addresses(&mut settings)?;
         findings.extend(server_findings);
     }
     if !findings.is_empty() {
@@ -242,6 +257,7 @@ async fn copy_images(old: &Installation, data_dir: &Path, accepted: &[String]) -
     if !data_dir.join("lock").exists() {
         DataDirectory::open(data_dir)?;
     }
+    runtime::revive(old).await?;
     let left_out = images::save(old, data_dir).await?;
     if !left_out.is_empty() {
         let names = printable(&left_out.join(", "));
@@ -269,9 +285,9 @@ async fn wait_for_switch(access: &NodeAccess) -> Result<()> {
 
 /// Stops the old kubelet and its pods, and takes their folder and their rules out of the way.
 async fn clear(old: &Installation, data_dir: &Path, reply: &Reply) -> Result<()> {
+    kubelet_folder::copy_settings(Path::new("/"), data_dir).await?;
     runtime::hold_kubelet(old).await?;
     steps::done("Stopped the old kubelet.");
-    kubelet_folder::copy_settings(data_dir).await?;
     for manifest in old.other_static_pods() {
         let target = data_dir.join("manifests").join(manifest.file_name().unwrap_or_default());
         let text =

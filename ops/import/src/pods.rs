@@ -19,6 +19,8 @@ const DEFAULT_GRACE: Duration = Duration::from_secs(30);
 const GRACE_MIN: Duration = Duration::from_secs(2);
 const GRACE_ANNOTATION: &str = "io.kubernetes.pod.terminationGracePeriod";
 const POD_UID_LABEL: &str = "io.kubernetes.pod.uid";
+/// The mirror of a static pod has another UID than the runtime knows, and names that one here.
+const STATIC_UID_ANNOTATION: &str = "kubernetes.io/config.mirror";
 /// The kinds of volumes whose other end may be a pod, as the folders of a kubelet name them.
 const SERVED_VOLUMES: [&str; 3] = ["kubernetes.io~csi", "kubernetes.io~iscsi", "kubernetes.io~nfs"];
 
@@ -41,7 +43,7 @@ impl Ending {
             spec.init_containers.into_iter().flatten().map(|container| (container, true));
         let all = sidecars.chain(spec.containers.into_iter().map(|container| (container, false)));
         let endings = all.map(|(container, is_sidecar)| Ending {
-            pod_uid: pod.uid().to_owned(),
+            pod_uid: pod.annotation(STATIC_UID_ANNOTATION).unwrap_or(pod.uid()).to_owned(),
             container: container.name,
             pre_stop_command: container.lifecycle.and_then(|hooks| hooks.pre_stop?.exec?.command),
             is_sidecar,
@@ -187,7 +189,8 @@ mod tests {
     #[test]
     fn only_sidecars_and_containers_with_a_command_have_an_ending() {
         let hook = json!({"preStop": {"exec": {"command": ["flush"]}}});
-        let pod = json!({"metadata": {"uid": "1"}, "spec": {
+        let mirror = json!({"uid": "1", "annotations": {"kubernetes.io/config.mirror": "2"}});
+        let pod = json!({"metadata": mirror, "spec": {
             "initContainers": [{"name": "proxy", "restartPolicy": "Always"}],
             "containers": [{"name": "db", "lifecycle": hook}, {"name": "plain"}],
         }});
@@ -197,5 +200,6 @@ mod tests {
         let expected =
             [("proxy".into(), true, None), ("db".into(), false, Some(vec!["flush".into()]))];
         assert_eq!(Vec::from_iter(Ending::of(&pod).map(summary)), expected);
+        assert!(Ending::of(&pod).all(|ending| ending.pod_uid == "2"));
     }
 }

@@ -42,7 +42,7 @@ impl Preparation {
         settings.extend(plan.shared_node_settings.clone());
         settings.extend(plan.shared_server_settings.clone());
         settings.extend(plan.cluster_settings.clone());
-        settings::keep_node_address(&mut settings)?;
+        settings::choose_addresses(&mut settings)?;
         settings.insert("node-name".to_owned(), node_name.as_str().into());
         Ok(Preparation { plan, settings, node_name, secrets, revision })
     }

@@ -10,6 +10,7 @@ use kontiki_base::{
 };
 use kontiki_config::{AgentSettings, Common, Server, ServerSettings};
 use kontiki_import_plan::{Finding, Settings};
+use kontiki_pki::API_SERVER_NAME;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -27,18 +28,39 @@ const CLIENT_CAS: &str = "/etc/kontiki/imported-client-ca.crt";
 pub(crate) fn of_server(control: &Control) -> Result<(Settings, Vec<Finding>)> {
     let (mut settings, findings) = kontiki_import_plan::server_settings(&control.plane);
     settings.extend(control.settings.clone());
-    let given = settings.remove("tls-san").map(serde_json::from_value).transpose()?;
-    let mut names: Vec<String> = given.unwrap_or_default();
-    names.extend(control.key_files.serving_names()?);
-    names.sort();
-    names.dedup();
+    // A server of Kontiki has these names anyway.
+    let is_standard = |name: &String| {
+        matches!(name.as_str(), "localhost" | "kubernetes" | "kubernetes.default")
+            || name.starts_with(API_SERVER_NAME)
+    };
+    let mut names = names_of_api(control)?;
+    names.retain(|name| !is_standard(name));
     settings.insert("tls-san".to_owned(), names.into());
     Ok((settings, findings))
 }
 
+/// Returns the names and addresses by which clients know the old API server.
+pub(crate) fn names_of_api(control: &Control) -> Result<Vec<String>> {
+    let given = control.settings.get("tls-san").cloned().map(serde_json::from_value).transpose()?;
+    let mut names: Vec<String> = given.unwrap_or_default();
+    names.extend(control.key_files.serving_names()?);
+    names.sort();
+    names.dedup();
+    Ok(names)
+}
+
+/// Lets the addresses in the user's files win over those of the old cluster.
+pub(crate) fn choose_addresses(settings: &mut Settings) -> Result<()> {
+    let own: serde_json::Value = kontiki_config::read_layers(None, &serde_json::Value::Null)?;
+    for key in ["advertise-address", "node-ip"] {
+        settings.extend(own.get(key).map(|value| (key.to_owned(), value.clone())));
+    }
+    keep_node_address(settings)
+}
+
 /// Gives the node its own address if the API is advertised at another one, as behind NAT. A server's
 /// node would otherwise get the advertised address.
-pub(crate) fn keep_node_address(settings: &mut Settings) -> Result<()> {
+fn keep_node_address(settings: &mut Settings) -> Result<()> {
     let advertised = settings.get("advertise-address").and_then(|text| text.as_str()?.parse().ok());
     let Some(advertised): Option<IpAddr> = advertised else { return Ok(()) };
     if settings.contains_key("node-ip") || host::addresses()?.contains(&advertised) {

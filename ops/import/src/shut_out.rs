@@ -59,6 +59,20 @@ fn own_cgroup(process: &Path) -> Option<String> {
         .filter(|cgroup| !Path::new(&ours).starts_with(cgroup) && !cgroup.contains('"'))
 }
 
+/// Drops the first packet of new connections to `port`. Clients repeat it, and so get through after
+/// [`end`] without having seen an error.
+pub(crate) async fn delay(port: u16) -> Result<()> {
+    let rules = format!(
+        "table {TABLE} {{\n\
+         chain delay {{\n\
+         type filter hook input priority -200; policy accept;\n\
+         tcp dport {port} tcp flags & (syn | ack) == syn drop\n\
+         }}\n}}\n"
+    );
+    command::run("nft", &["-f", "-"], &rules).await.context("cannot change the firewall")?;
+    Ok(())
+}
+
 /// Opens the ports again, if they are closed.
 pub(crate) async fn end() -> Result<()> {
     let rules = format!("table {TABLE}\ndelete table {TABLE}\n");

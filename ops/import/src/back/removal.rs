@@ -4,44 +4,49 @@ use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context, Result};
 use http::Method;
-use kontiki_base::fs::rename;
 use kontiki_command::output::Output;
 use kontiki_host::reset;
 use kontiki_kubelet::runtime::Runtime;
 use kontiki_membership::join::state::DataDirectory;
 
+use super::watches::StandIn;
 use crate::{
     connection::NodeAccess,
-    images,
+    host, images,
     journal::Journal,
     node,
     old::{Installation, kubelet_folder, routes},
     pods::{Ending, Stopper},
     settings, shut_out, steps,
-    systemd::{self, AGENT, SERVER},
+    systemd::{AGENT, SERVER},
 };
 
 /// The servers may be the reason for going back, so they are not waited for.
 const LIST_MAX: Duration = Duration::from_secs(5);
 
 /// Stops Kontiki and its pods, and removes their cgroups, rules, links and files.
-pub(super) async fn run(old: &Installation, journal: &Journal, data_dir: &Path) -> Result<()> {
+/// `was_serving` says whether a server ran when the command began.
+pub(super) async fn run(
+    old: &Installation,
+    journal: &Journal,
+    data_dir: &Path,
+    was_serving: bool,
+) -> Result<()> {
     let endings = match &journal.entries.takeover {
         Some(takeover) => endings(&takeover.access).await.unwrap_or_default(),
         None => Vec::new(),
     };
+    let mut stand_in = None;
+    if let Some(control) = old.control.as_ref().filter(|_| data_dir.join("store/state").exists()) {
+        stand_in = StandIn::prepare(control, was_serving).await.inspect_err(warn_of_watches).ok();
+    }
     for unit in [SERVER, AGENT] {
         if unit.exists().await? {
             unit.disable_and_stop().await?;
         }
     }
     steps::done("Stopped Kontiki.");
-    let socket = data_dir.join("kubelet/containerd/containerd.sock");
-    if socket.exists() {
-        let stopper = Stopper { runtime: &Runtime::new(&socket), grace: None, endings: &endings };
-        // The reset ends whatever this leaves, also without a containerd.
-        let _ = stopper.stop_all(Path::new(kubelet_folder::FOLDER)).await;
-    }
+    tokio::join!(end_watches(stand_in), stop_pods(data_dir, &endings));
     if journal.entries.first_server.as_ref().is_some_and(|first| first.has_started) {
         set_store_aside(data_dir).await?;
     }
@@ -67,6 +72,29 @@ pub(super) async fn run(old: &Installation, journal: &Journal, data_dir: &Path) 
     Ok(())
 }
 
+async fn end_watches(stand_in: Option<StandIn>) {
+    if let Some(stand_in) = stand_in {
+        Output.note(&format!("Telling clients to list anew, for {:?}.", stand_in.duration));
+        stand_in.run().await.unwrap_or_else(|error| warn_of_watches(&error));
+    }
+}
+
+fn warn_of_watches(error: &anyhow::Error) {
+    Output.note(&format!(
+        "Warning: {error:#}. Once the old cluster runs, restart the programs that have watched \
+         Kontiki's API, or they see no more changes."
+    ));
+}
+
+async fn stop_pods(data_dir: &Path, endings: &[Ending]) {
+    let socket = data_dir.join("kubelet/containerd/containerd.sock");
+    if socket.exists() {
+        let stopper = Stopper { runtime: &Runtime::new(&socket), grace: None, endings };
+        // The reset ends whatever this leaves, also without a containerd.
+        let _ = stopper.stop_all(Path::new(kubelet_folder::FOLDER)).await;
+    }
+}
+
 async fn endings(access: &NodeAccess) -> Result<Vec<Ending>> {
     Ok(tokio::time::timeout(LIST_MAX, node::call(access, Method::GET)).await??.endings)
 }
@@ -89,12 +117,7 @@ async fn set_store_aside(data_dir: &Path) -> Result<()> {
             }
         }
         kontiki_files::sync_tree(&folder)?;
-        // A store with a disk of its own cannot be renamed.
-        let target = folder.join("store");
-        if rename(&store, &target).is_err() {
-            systemd::run(Path::new("cp"), &[Path::new("-aT"), &store, &target], "").await?;
-        }
-        kontiki_files::sync_tree(&folder)
+        host::move_folder(&store, &folder.join("store")).await
     };
     keep.await.with_context(|| format!("cannot move the store to {}", folder.display()))?;
     Output.note(&format!(

@@ -9,11 +9,11 @@ use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use kontiki_access::authn::service_account::TokenKeys;
 use kontiki_base::{
-    pki::Authority,
+    pki::{Authority, CertificateRequest, Usage},
     tls::{self, Roots},
 };
 use kontiki_files::text;
-use kontiki_pki::{API_SERVER_NAME, Root, Secrets};
+use kontiki_pki::{Root, Secrets};
 use x509_parser::{extensions::GeneralName, parse_x509_certificate};
 
 use crate::connection::Credentials;
@@ -57,6 +57,16 @@ impl KeyFiles {
         let clients = self.clients.as_ref().unwrap_or(&self.cluster).import()?;
         let roots = Roots { pem: self.cluster.import()?.published() };
         Credentials::administrator(&clients.signer(), roots)
+    }
+
+    /// Issues the credentials of an API server with these names and addresses.
+    pub(crate) fn api_server(&self, hosts: &[String]) -> Result<Credentials> {
+        let cluster = self.cluster.import()?;
+        let addresses = hosts.iter().filter_map(|host| host.parse().ok()).collect();
+        let names = hosts.iter().filter(|host| host.parse::<IpAddr>().is_err()).cloned().collect();
+        let request =
+            CertificateRequest::serving("kontiki-import", names, addresses, Usage::Server);
+        Ok(Credentials { identity: cluster.signer().issue(&request)?, roots: cluster.roots() })
     }
 
     /// Returns the hash of the cluster's CA for a join token.
@@ -106,8 +116,7 @@ impl KeyFiles {
         Ok(blocks.concat())
     }
 
-    /// Returns the names and addresses in the API server's certificate, except those that a server
-    /// of Kontiki has anyway.
+    /// Returns the names and addresses in the API server's certificate.
     pub(crate) fn serving_names(&self) -> Result<Vec<String>> {
         let chain = tls::certificates(&text::read(&self.serving_certificate)?)?;
         let (_, certificate) = parse_x509_certificate(&chain[0])?;
@@ -122,11 +131,7 @@ impl KeyFiles {
                 .map(|address| address.to_string()),
             _ => None,
         };
-        let is_standard = |name: &String| {
-            matches!(name.as_str(), "localhost" | "kubernetes" | "kubernetes.default")
-                || name.starts_with(API_SERVER_NAME)
-        };
-        Ok(names.filter_map(as_text).filter(|name| !is_standard(name)).collect())
+        Ok(names.filter_map(as_text).collect())
     }
 
     /// Fails if clients verify the old API server by another CA than the one that Kontiki gets.

@@ -27,15 +27,17 @@ pub(super) fn locate(root: &Path, path: &str) -> PathBuf {
 
 /// Copies the seccomp profiles and the credentials for registries to Kontiki's kubelet, which has
 /// them at the same paths once it runs.
-pub(crate) async fn copy_settings(data_dir: &Path) -> Result<()> {
+pub(crate) async fn copy_settings(root: &Path, data_dir: &Path) -> Result<()> {
     let target = data_dir.join("kubelet");
+    let Ok(folder) = fs::canonicalize(locate(root, FOLDER)) else { return Ok(()) };
     for name in ["seccomp", "config.json"] {
-        let source = locate(Path::new("/"), &format!("{FOLDER}/{name}"));
-        if source.exists() {
-            kontiki_files::create_private_directory(&target)?;
-            let words = [Path::new("-aLT"), &source, &target.join(name)];
-            systemd::run(Path::new("cp"), &words, "").await?;
-        }
+        let Ok(source) = fs::canonicalize(folder.join(name)) else { continue };
+        kontiki_files::create_private_directory(&target)?;
+        // Links stay links, because other programs keep their targets current.
+        let (program, flags) =
+            if source.starts_with(&folder) { ("cp", "-aT") } else { ("ln", "-sfT") };
+        systemd::run(Path::new(program), &[Path::new(flags), &source, &target.join(name)], "")
+            .await?;
     }
     kontiki_files::sync_tree(&target)
 }
@@ -104,4 +106,32 @@ pub(crate) fn put_back() -> Result<()> {
             "cannot rename {SET_ASIDE} to {FOLDER}; move away what is there, and run this again"
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn links_among_the_settings_stay_links() {
+        let root = tempfile::tempdir().unwrap();
+        let root = &root.path().canonicalize().unwrap();
+        let old = at(root, FOLDER);
+        systemd::write_file(&old.join("seccomp/audit.json"), "{}", 0o600).unwrap();
+        systemd::write_file(&root.join("logins.json"), "{}", 0o600).unwrap();
+        symlink("/none/profiles", old.join("seccomp/operator")).unwrap();
+        symlink("../../../logins.json", old.join("config.json")).unwrap();
+        for _ in 0..2 {
+            copy_settings(root, &root.join("data")).await.unwrap();
+        }
+        let new = root.join("data/kubelet");
+        assert_eq!(fs::read_to_string(new.join("seccomp/audit.json")).unwrap(), "{}");
+        assert_eq!(
+            fs::read_link(new.join("seccomp/operator")).unwrap(),
+            Path::new("/none/profiles")
+        );
+        assert_eq!(fs::read_link(new.join("config.json")).unwrap(), root.join("logins.json"));
+    }
 }

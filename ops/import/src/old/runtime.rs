@@ -75,6 +75,16 @@ pub(crate) async fn hold_kubelet(old: &Installation) -> Result<()> {
     Ok(())
 }
 
+/// Starts the containerd of a k3s that has restarted since the import. That k3s would wait for its
+/// servers forever, so to stop it interrupts nothing.
+pub(crate) async fn revive(old: &Installation) -> Result<()> {
+    let has_own_containerd = old.k3s.is_some() && is_embedded(old);
+    if has_own_containerd && UnixStream::connect(&old.runtime_socket).await.is_err() {
+        hold_kubelet(old).await?;
+    }
+    Ok(())
+}
+
 /// Stops the containerd that this or an earlier command has started. k3s must not be running.
 pub(crate) async fn stop_own_containerd(old: &Installation) -> Result<()> {
     if old.k3s.is_none() || !is_embedded(old) {

@@ -200,7 +200,8 @@ fn keys_of_k3s_are_taken_with_older_token_keys_and_without_the_company_root() {
     assert_eq!(secrets.verifying_keys(), [older]);
     assert_eq!(secrets.cluster.roots().pem, format!("{}{signed}", servers.certificate_pem));
     assert_eq!(key_files.further_client_cas().unwrap(), company.certificate_pem);
-    assert_eq!(key_files.serving_names().unwrap(), ["api.example", "10.0.0.1"]);
+    let names = ["kubernetes.default", "api.example", "10.0.0.1"];
+    assert_eq!(key_files.serving_names().unwrap(), names);
 
     add(&tls, &[("serving-kube-apiserver.crt", &company.issue(&serving).unwrap().chain_pem)]);
     assert!(key_files.secrets().err().unwrap().to_string().contains("is not signed by"));

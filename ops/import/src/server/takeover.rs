@@ -41,6 +41,8 @@ pub(crate) struct Reply {
     pub(crate) record: Record,
     /// The `host:port` of Kontiki's servers.
     pub(crate) servers: Vec<String>,
+    /// The `host:port` at which the servers reach each other.
+    pub(crate) peers: Vec<String>,
     /// The addresses that the old kubelet has reported.
     pub(crate) addresses: Vec<IpAddr>,
     /// Whether Kontiki's kubelet has reported the node.
@@ -92,9 +94,11 @@ impl Handler for Takeovers {
         let internal = addresses.filter(|address| address["type"] == "InternalIP");
         let addresses: Vec<IpAddr> =
             internal.filter_map(|entry| entry["address"].as_str()?.parse().ok()).collect();
+        let members = self.operations.store.members();
         kontiki_routes::json(&Reply {
             record,
-            servers: servers(&self.operations.store.members()),
+            servers: servers(&members),
+            peers: members.iter().map(|member| member.peer_address.clone()).collect(),
             refusal: self.operations.check_agent(name, &addresses, source_address(request)).err(),
             addresses,
             has_agent,
