@@ -95,7 +95,7 @@ const DIFFERENCES: &[(&[Stage], &str, &str)] = &[
     (&[Exported], "ConfigMap kube-public/cluster-info", "/data/jws-kubeconfig-*"),
     (&[Exported], "Node *", "/metadata/annotations/kontiki.dev/*"),
     (&[Exported], "StorageClass local", "/metadata/annotations/storageclass.kubernetes.io/is-default-class"),
-    (&[Exported], "PersistentVolume * of notes", "/spec/local/*|/spec/persistentVolumeReclaimPolicy"),
+    (&[Exported], "PersistentVolume * of notes", "/spec/local/*|/spec/mountOptions|/spec/persistentVolumeReclaimPolicy"),
 ];
 
 /// Parts of the warnings that a move explains.
