@@ -26,6 +26,19 @@ prefer_direct_io() {
     esac
 }
 
+# A device that was detached gives its number to the next file, which may be another volume's image.
+remove_stale_links() {
+    for link in "$links"/*; do
+        [ -L "$link" ] || continue
+        name=${link##*/}
+        file=$(losetup --noheadings --output BACK-FILE "$(readlink "$link")" 2>/dev/null)
+        case ${file%" (deleted)"} in
+        */"$name.img" | */copies/"$name"/data) ;;
+        *) rm "$link" ;;
+        esac
+    done
+}
+
 attach() {
     link=$links/$1
     image=$images/$2
@@ -43,11 +56,11 @@ attach() {
         [ "$device" = "$(readlink "$link")" ] || fail "$image is in use as $device; reboot first"
         return
     fi
-    if [ -b "$link" ] && losetup "$(readlink "$link")" >/dev/null 2>&1; then
+    if [ -L "$link" ]; then
         fail "$link is attached to another file than $image, and has the newest data if that file \
 was moved; stop its pod, and copy the device over the image before you reboot"
         return
     fi
-    mkdir -p "$links" && rm -f "$link" && device=$(losetup --find --show "$image") &&
+    mkdir -p "$links" && device=$(losetup --find --show "$image") &&
         prefer_direct_io && ln -s "$device" "$link" || fail "cannot attach $image"
 }

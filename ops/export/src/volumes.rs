@@ -107,7 +107,7 @@ impl Volumes {
             let Some(node) = node.as_deref() else { continue };
             let script = scripts.entry(node).or_insert_with(|| {
                 let directory = quoted(self.directory(node));
-                format!("{ATTACH}\nlinks={LINKS}\nimages=${{1:-{directory}}}\n")
+                format!("{ATTACH}\nlinks={LINKS}\nimages=${{1:-{directory}}}\nremove_stale_links\n")
             });
             script.push_str(&format!("attach {} {}\n", quoted(name), quoted(file)));
         }
@@ -152,4 +152,34 @@ fn locate(volume: &PersistentVolume) -> Exported {
 
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::symlink, process::Command};
+
+    use super::*;
+
+    #[test]
+    fn a_link_stays_only_while_its_device_has_the_same_volume() {
+        let folder = tempfile::tempdir().unwrap();
+        let at = |path: &str| folder.path().join(path);
+        fs::create_dir(at("links")).unwrap();
+        for name in ["moved", "stale"] {
+            fs::write(at(&format!("{name}.img")), "").unwrap();
+            symlink("/dev/loop7", at(&format!("links/{name}"))).unwrap();
+        }
+        let losetup = r#"losetup() {
+            case $* in *BACK-FILE*) echo "/old/moved.img (deleted)" ;; --find*) echo /dev/loop8 ;; esac
+        }"#;
+        let script = format!(
+            "{losetup}\n{ATTACH}\nlinks=links images=.; remove_stale_links
+            attach moved moved.img; attach stale stale.img; exit $status"
+        );
+        let output = Command::new("sh").args(["-c", &script]).current_dir(at("")).output().unwrap();
+        assert!(output.stderr.starts_with(b"links/moved is attached to another"), "{output:?}");
+        assert_eq!(output.status.code(), Some(1));
+        assert_eq!(fs::read_link(at("links/moved")).unwrap().as_os_str(), "/dev/loop7");
+        assert_eq!(fs::read_link(at("links/stale")).unwrap().as_os_str(), "/dev/loop8");
+    }
 }

@@ -57,7 +57,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     }
     let old = Installation::find()?;
     host::unpack_programs(data_dir)?;
-    let was_serving = SERVER.is_active().await;
+    let was_serving = is_serving(&old).await?;
     if !entries.is_going_back {
         match &entries.first_server {
             Some(first) if first.has_started => {
@@ -75,6 +75,13 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     }
     leave(&old, &mut journal, data_dir, arguments.force, was_serving).await?;
     conclude_on_other_host(journal)
+}
+
+/// Whether a server answers on this host. Its unit is also active while it fails to start.
+async fn is_serving(old: &Installation) -> Result<bool> {
+    let Some(control) = &old.control else { return Ok(false) };
+    let credentials = control.key_files.administrator()?;
+    Ok(credentials.probe(&control.local_address).await == Responder::Kontiki)
 }
 
 fn conclude_on_other_host(journal: Journal) -> Result<()> {

@@ -3,7 +3,12 @@
 //! The turning point is the hold on the old API server. Before it, the old cluster may take writes
 //! again, so a second run reads everything anew. After it, the written store is the final state.
 
-use std::{fs, net::SocketAddr, path::Path, time::Duration};
+use std::{
+    fs,
+    net::{IpAddr, SocketAddr},
+    path::Path,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use kontiki_api::meta;
@@ -121,6 +126,9 @@ impl Import<'_> {
         others.extend(control_nodes(&preparation.plan.objects, &own_name, server.api_port));
         let mut own = host::addresses()?;
         own.push(server.advertised(&server.cluster)?);
+        // The user may have replaced the address that the old API server has behind NAT.
+        let former = settings::of_server(self.control)?.0.remove("advertise-address");
+        own.extend(former.and_then(|address| address.as_str()?.parse::<IpAddr>().ok()));
         others.retain(|address| {
             !address.parse().is_ok_and(|parsed: SocketAddr| own.contains(&parsed.ip()))
         });

@@ -66,7 +66,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     let reply = call(&access, Method::GET).await?;
     // The address that has led here may be that of a proxy among the pods that are about to stop.
     access.servers.clone_from(&reply.servers);
-    check_welcome(&old, &access, &reply).await?;
+    check_welcome(&old, &access, &reply, is_first_server).await?;
     host::unpack_programs(data_dir)?;
     let mut settings =
         checked_settings(&old, &access, &reply, &arguments.accept, is_first_server).await?;
@@ -139,7 +139,12 @@ fn check_order(old: &Installation, journal: &Journal) -> Result<()> {
 }
 
 /// Fails if this host could not join the servers, which has to be known before its pods stop.
-async fn check_welcome(old: &Installation, access: &NodeAccess, reply: &Reply) -> Result<()> {
+async fn check_welcome(
+    old: &Installation,
+    access: &NodeAccess,
+    reply: &Reply,
+    is_first_server: bool,
+) -> Result<()> {
     let out_of_reach = |addresses: &[String]| {
         format!(
             "this host does not reach the servers at their own addresses, {}; open these ports \
@@ -152,7 +157,8 @@ async fn check_welcome(old: &Installation, access: &NodeAccess, reply: &Reply) -
     ensure!(access.reaches_kontiki().await, out_of_reach(&reply.servers));
     if old.control.is_some() {
         // The old etcd may have used a private network, and only the API a public address.
-        ensure!(connection::accepts_any(&reply.peers).await, out_of_reach(&reply.peers));
+        let reaches_peers = is_first_server || connection::accepts_any(&reply.peers).await;
+        ensure!(reaches_peers, out_of_reach(&reply.peers));
         return Ok(());
     }
     // The servers judge the address that a request comes from, which a load balancer has hidden so far.

@@ -85,10 +85,12 @@ impl Serve for Expiry {
         (): (),
         request: Request<RequestBody>,
     ) -> Response<Full<Bytes>> {
-        let mut parameters = request.uri().query().unwrap_or_default().split('&');
+        let query = request.uri().query().unwrap_or_default();
         let is_watch = request.uri().path().contains("/watch/")
-            || parameters.any(|pair| matches!(pair, "watch=true" | "watch=True" | "watch=1"));
-        let (code, body) = if is_watch {
+            || query.split('&').any(|pair| matches!(pair, "watch=true" | "watch=True" | "watch=1"));
+        // Clients would repeat an expired streaming list without a pause.
+        let is_list = query.contains("sendInitialEvents=true");
+        let (code, body) = if is_watch && !is_list {
             (StatusCode::OK, json!({"type": "ERROR", "object": Status::expired(REASON).to_value()}))
         } else {
             (StatusCode::SERVICE_UNAVAILABLE, Status::service_unavailable(REASON).to_value())
@@ -135,6 +137,7 @@ mod tests {
             assert_eq!((code, event["type"].as_str()), (200, Some("ERROR")));
             assert_eq!(event["object"]["code"], 410);
             assert_eq!(get("/api/v1/pods?watch=false").await.0, 503);
+            assert_eq!(get("/api/v1/pods?watch=true&sendInitialEvents=true").await.0, 503);
         };
         serve(listener, credentials, ask).await.unwrap();
     }
