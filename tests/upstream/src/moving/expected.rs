@@ -105,8 +105,10 @@ const WARNINGS: &[&str] = &[
     // Servers join, and go back, one by one.
     "an even number of members votes",
     "was removed from this cluster",
-    "this member stops: it was removed from its cluster",
+    "it was removed from its cluster",
     "cannot open a tunnel to",
+    // The first server restarts for its own takeover, while the others join.
+    "the member does not respond: Connection refused",
 ];
 
 impl Stage {
