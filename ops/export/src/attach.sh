@@ -26,15 +26,19 @@ prefer_direct_io() {
     esac
 }
 
-# A device that was detached gives its number to the next file, which may be another volume's image.
-remove_stale_links() {
+# Takes the folders of the links and of the images, and removes stale links. A device that was
+# detached gives its number to the next file, which may be another volume's image.
+begin() {
+    links=$1
+    images=$2
     for link in "$links"/*; do
         [ -L "$link" ] || continue
         name=${link##*/}
         file=$(losetup --noheadings --output BACK-FILE "$(readlink "$link")" 2>/dev/null)
-        case ${file%" (deleted)"} in
-        */"$name.img" | */copies/"$name"/data) ;;
-        *) rm "$link" ;;
+        # An image may be a link, or may have been renamed or deleted while it was attached.
+        case $file in
+        */"$name.img" | */"$name.img"[!a-z0-9-]* | */copies/"$name"/data*) ;;
+        *) [ "$file" = "$(readlink -m "$images/$name.img")" ] || rm -v "$link" ;;
         esac
     done
 }
@@ -61,6 +65,12 @@ attach() {
 was moved; stop its pod, and copy the device over the image before you reboot"
         return
     fi
-    mkdir -p "$links" && device=$(losetup --find --show "$image") &&
-        prefer_direct_io && ln -s "$device" "$link" || fail "cannot attach $image"
+    if ! { mkdir -p "$links" && device=$(losetup --find --show "$image") &&
+        prefer_direct_io && ln -s "$device" "$link"; }; then
+        fail "cannot attach $image"
+    fi
+}
+
+end() {
+    exit "$status"
 }

@@ -107,11 +107,11 @@ impl Volumes {
             let Some(node) = node.as_deref() else { continue };
             let script = scripts.entry(node).or_insert_with(|| {
                 let directory = quoted(self.directory(node));
-                format!("{ATTACH}\nlinks={LINKS}\nimages=${{1:-{directory}}}\nremove_stale_links\n")
+                format!("{ATTACH}\nfolder=${{1:-{directory}}}\nbegin {LINKS} \"$folder\"\n")
             });
             script.push_str(&format!("attach {} {}\n", quoted(name), quoted(file)));
         }
-        scripts.values_mut().for_each(|script| script.push_str("exit $status\n"));
+        scripts.values_mut().for_each(|script| script.push_str("end\n"));
         scripts
     }
 }
@@ -173,8 +173,8 @@ mod tests {
             case $* in *BACK-FILE*) echo "/old/moved.img (deleted)" ;; --find*) echo /dev/loop8 ;; esac
         }"#;
         let script = format!(
-            "{losetup}\n{ATTACH}\nlinks=links images=.; remove_stale_links
-            attach moved moved.img; attach stale stale.img; exit $status"
+            "{losetup}\n{ATTACH}\nbegin links .
+            attach moved moved.img; attach stale stale.img; end"
         );
         let output = Command::new("sh").args(["-c", &script]).current_dir(at("")).output().unwrap();
         assert!(output.stderr.starts_with(b"links/moved is attached to another"), "{output:?}");
