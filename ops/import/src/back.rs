@@ -57,7 +57,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
     }
     let old = Installation::find()?;
     host::unpack_programs(data_dir)?;
-    let was_serving = is_serving(&old).await?;
+    let was_serving = is_serving(&old).await;
     if !entries.is_going_back {
         match &entries.first_server {
             Some(first) if first.has_started => {
@@ -78,10 +78,10 @@ pub(crate) async fn run(arguments: Arguments) -> Result<()> {
 }
 
 /// Whether a server answers on this host. Its unit is also active while it fails to start.
-async fn is_serving(old: &Installation) -> Result<bool> {
-    let Some(control) = &old.control else { return Ok(false) };
-    let credentials = control.key_files.administrator()?;
-    Ok(credentials.probe(&control.local_address).await == Responder::Kontiki)
+async fn is_serving(old: &Installation) -> bool {
+    let Some(control) = &old.control else { return false };
+    let Ok(credentials) = control.key_files.administrator() else { return false };
+    credentials.probe(&control.local_address).await == Responder::Kontiki
 }
 
 fn conclude_on_other_host(journal: Journal) -> Result<()> {

@@ -24,6 +24,7 @@ use crate::{
     journal::{self, Journal},
     old::{Control, Installation, kubelet_folder},
     preparation::Preparation,
+    readiness,
     record::{Nodes, Record},
     settings, shut_out, steps,
     systemd::SERVER,
@@ -83,7 +84,8 @@ impl Import<'_> {
         host::check_unused(SERVER, self.data_dir).await?;
         kubelet_folder::check()?;
         host::unpack_programs(self.data_dir)?;
-        if journal.entries.first_server.is_some() {
+        let is_repeated = journal.entries.first_server.is_some();
+        if is_repeated {
             journal.update(|entries| entries.first_server = Some(Default::default()))?;
             // An interrupted run may have left the clients shut out, and the service stopped.
             shut_out::end().await?;
@@ -96,7 +98,7 @@ impl Import<'_> {
             entries.other_api_servers.clone_from(&others);
         })?;
         steps::done("Checked the cluster and this host.");
-        let outcome = self.read_final_state(others, journal).await;
+        let outcome = self.read_final_state(others, is_repeated, journal).await;
         if outcome.is_err() {
             // The old cluster stays usable while the user looks for the cause.
             shut_out::end().await?;
@@ -172,11 +174,15 @@ impl Import<'_> {
     async fn read_final_state(
         &self,
         others: Vec<String>,
+        is_repeated: bool,
         journal: &mut Journal,
     ) -> Result<Settings> {
         self.old.stop_controllers().await?;
         steps::done("Stopped the old controllers and scheduler.");
         self.wait_for_old_api_server().await?;
+        if self.old.k3s.is_some() || is_repeated {
+            readiness::wait(&self.client()?).await?;
+        }
         if self.old.k3s.is_none() {
             // The kubelet would restart an API server that it cannot probe.
             self.old.unit.stop().await?;

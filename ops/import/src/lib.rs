@@ -30,6 +30,7 @@ mod old;
 mod pause;
 mod pods;
 mod preparation;
+mod readiness;
 mod record;
 mod rehearsal;
 pub mod server;

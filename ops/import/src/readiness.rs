@@ -1,0 +1,116 @@
+//! Waits for the pods of kubelets that the import has restarted, as it does with k3s.
+//!
+//! A kubelet that starts reports pods as not ready until it has probed them. The import freezes that
+//! status, so these pods would be out of their Services until their node is taken over.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use anyhow::{Result, ensure};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::{
+    coordination::v1::Lease,
+    core::v1::{Node, Pod},
+};
+use kontiki_api::Object;
+use kontiki_client::{Client, ListOptions, ObjectKey};
+use kontiki_command::{output::Output, render::printable};
+
+use crate::{server::takeover::LEASES, steps};
+
+/// A kubelet renews its Lease when it starts, and then every ten seconds.
+const RENEWAL_MAX: Duration = Duration::from_secs(20);
+/// How long a kubelet takes from its first renewal to its first reports of pods.
+const FIRST_REPORTS: Duration = Duration::from_secs(3);
+const PROBES_MAX: Duration = Duration::from_secs(60);
+/// A pod that has not been ready for longer has another reason.
+const RECENT: SignedDuration = SignedDuration::from_mins(3);
+
+/// Returns once the pods of the control nodes are ready again, or names those that are not.
+pub(crate) async fn wait(client: &Client) -> Result<()> {
+    Output.note("Waiting for the restarted kubelets to probe their pods.");
+    let control = ListOptions::default().labels("node-role.kubernetes.io/control-plane");
+    let nodes = &client.list::<Node>(&control).await?.items;
+    let before = &renewals(client, nodes).await?;
+    // A node that is off renews nothing, and changes no status either.
+    let _ = steps::until(RENEWAL_MAX, "a kubelet is silent", || async {
+        let now = renewals(client, nodes).await?;
+        ensure!(before.iter().all(|(node, version)| now.get(node) != Some(version)));
+        Ok(())
+    })
+    .await;
+    tokio::time::sleep(FIRST_REPORTS).await;
+    let recovered = steps::until(PROBES_MAX, "pods stay unready until their takeover", || async {
+        let mut unready = Vec::new();
+        for node in nodes {
+            let own = ListOptions::default().fields(&format!("spec.nodeName={}", node.name()));
+            let pods = client.list::<Pod>(&own).await?.items;
+            let waiting = pods.iter().filter(|pod| awaits_probe(pod, Timestamp::now()));
+            unready.extend(waiting.map(|pod| ObjectKey::from_object(pod).to_string()));
+        }
+        ensure!(unready.is_empty(), "{}", unready.join(", "));
+        Ok(())
+    });
+    if let Err(error) = recovered.await {
+        Output.note(&printable(&format!("Warning: {error:#}.")));
+    }
+    Ok(())
+}
+
+/// Returns the version of each node's Lease.
+async fn renewals(client: &Client, nodes: &[Node]) -> Result<BTreeMap<String, String>> {
+    let mut versions = BTreeMap::new();
+    for node in nodes {
+        let lease = client.find::<Lease>(LEASES, node.name()).await?;
+        let version = lease.and_then(|lease| lease.metadata.resource_version);
+        versions.extend(version.map(|version| (node.name().to_owned(), version)));
+    }
+    Ok(versions)
+}
+
+/// Whether a pod has lately lost its readiness, although the same containers still run.
+fn awaits_probe(pod: &Pod, now: Timestamp) -> bool {
+    let Some(status) = pod.status.as_ref().filter(|_| !pod.is_deleting()) else { return false };
+    let mut conditions = status.conditions.iter().flatten();
+    let unready = conditions.find(|found| found.type_ == "Ready" && found.status == "False");
+    let Some(since) = unready.and_then(|found| found.last_transition_time.as_ref()) else {
+        return false;
+    };
+    let containers = status.container_statuses.as_deref().unwrap_or_default();
+    let mut starts = containers
+        .iter()
+        .map(|container| container.state.as_ref()?.running.as_ref()?.started_at.as_ref());
+    !containers.is_empty()
+        && now.duration_since(since.0) < RECENT
+        && starts.all(|start| start.is_some_and(|start| start.0 < since.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_running_pod_that_has_just_lost_its_readiness_is_waited_for() {
+        let at = |minute: u8| format!("2027-01-01T00:{minute:02}:00Z");
+        for (ready, since, started, expected) in [
+            ("False", 29, Some(1), true),
+            ("True", 29, Some(1), false),
+            ("False", 2, Some(1), false),
+            ("False", 28, Some(29), false),
+            ("False", 29, None, false),
+        ] {
+            let running = started.map(|minute| json!({"startedAt": at(minute)}));
+            let container = json!({
+                "name": "web", "image": "web", "imageID": "", "ready": false, "restartCount": 0,
+                "state": {"running": running},
+            });
+            let condition =
+                json!({"type": "Ready", "status": ready, "lastTransitionTime": at(since)});
+            let status = json!({"conditions": [condition], "containerStatuses": [container]});
+            let pod = Pod::from_value(json!({"status": status})).unwrap();
+            let is_awaited = awaits_probe(&pod, at(30).parse().unwrap());
+            assert_eq!(is_awaited, expected, "{ready} since {since}, started at {started:?}");
+        }
+    }
+}
