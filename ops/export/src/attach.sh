@@ -37,8 +37,9 @@ begin() {
         file=$(losetup --noheadings --output BACK-FILE "$(readlink "$link")" 2>/dev/null)
         # An image may be a link, or may have been renamed or deleted while it was attached.
         case $file in
-        */"$name.img" | */"$name.img"[!a-z0-9-]* | */copies/"$name"/data*) ;;
-        *) [ "$file" = "$(readlink -m "$images/$name.img")" ] || rm -v "$link" ;;
+        */"$name.img"* | */copies/"$name"/data*) ;;
+        "$(readlink -m "$images/$name.img")" | "$(readlink -m "$images/copies/$name/data")") ;;
+        *) rm -v "$link" ;;
         esac
     done
 }

@@ -170,7 +170,7 @@ mod tests {
             symlink("/dev/loop7", at(&format!("links/{name}"))).unwrap();
         }
         let losetup = r#"losetup() {
-            case $* in *BACK-FILE*) echo "/old/moved.img (deleted)" ;; --find*) echo /dev/loop8 ;; esac
+            case $* in *BACK-FILE*) echo "/old/moved.img-old (deleted)" ;; --find*) echo /dev/loop8 ;; esac
         }"#;
         let script = format!(
             "{losetup}\n{ATTACH}\nbegin links .
