@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use super::{node::NodeIdentity, tunnels};
 
 const VERSION_WAIT: Duration = Duration::from_secs(10);
+const VERSION_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) struct Member {
     pub(super) identity: NodeIdentity,
@@ -78,8 +79,16 @@ async fn version_for_new_node(config: &Common, client: &Client) -> Option<u32> {
     if !kontiki_kubelet::volumes::plugin_folder::is_new(&config.data_dir.join("kubelet")) {
         return None;
     }
-    let reply = tokio::time::timeout(VERSION_WAIT, servers::list(client)).await;
-    let Ok(Ok(list)) = reply else {
+    // The only server may be restarting, as when all nodes of an import switch at once.
+    let answer = async {
+        loop {
+            match servers::list(client).await {
+                Ok(list) => return list,
+                Err(_) => tokio::time::sleep(VERSION_RETRY_INTERVAL).await,
+            }
+        }
+    };
+    let Ok(list) = tokio::time::timeout(VERSION_WAIT, answer).await else {
         tracing::warn!(
             "no server has told the cluster version, so /var/lib/kubelet will be a link"
         );
