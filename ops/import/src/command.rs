@@ -50,6 +50,8 @@ enum Verb {
     Back(back::Arguments),
     /// Start the old control plane on this host again, after `pause`
     Resume(pause::ResumeArguments),
+    #[command(name = pause::lease::VERB, hide = true)]
+    KeepLease,
 }
 
 #[derive(Args, Debug)]
@@ -74,6 +76,7 @@ pub async fn run(arguments: Arguments) -> Result<ExitCode> {
         (Some(Verb::Finish(arguments)), _) => finish::run(arguments).await,
         (Some(Verb::Back(arguments)), _) => Box::pin(back::run(arguments)).await,
         (Some(Verb::Resume(arguments)), _) => pause::resume(arguments).await,
+        (Some(Verb::KeepLease), _) => Box::pin(pause::lease::keep()).await,
     }?;
     Ok(ExitCode::SUCCESS)
 }

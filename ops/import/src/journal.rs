@@ -32,6 +32,18 @@ pub(crate) struct Entries {
     pub(crate) is_going_back: bool,
 }
 
+impl Entries {
+    /// Reads the journal without its lock.
+    pub(crate) fn read() -> Result<Entries> {
+        let path = file(FILE);
+        let Some(text) = kontiki_files::read_if_exists(&path)? else {
+            return Ok(Entries::default());
+        };
+        // The parser's error could quote a key.
+        serde_json::from_str(&text).ok().with_context(|| format!("{} is damaged", path.display()))
+    }
+}
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct FirstServer {
@@ -66,15 +78,7 @@ impl Journal {
         ensure!(rustix::process::geteuid().is_root(), "only root can do this; run it with sudo");
         let lock = File::create(LOCK).with_context(|| format!("cannot write {LOCK}"))?;
         ensure!(lock.try_lock().is_ok(), "another `kontiki import` runs on this host");
-        let path = file(FILE);
-        let entries = match kontiki_files::read_if_exists(&path)? {
-            // The parser's error could quote a key.
-            Some(text) => serde_json::from_str(&text)
-                .ok()
-                .with_context(|| format!("{} is damaged", path.display()))?,
-            None => Entries::default(),
-        };
-        Ok(Journal { entries, _lock: lock })
+        Ok(Journal { entries: Entries::read()?, _lock: lock })
     }
 
     /// Opens the journal for a command that leads towards Kontiki.

@@ -1,5 +1,7 @@
 //! `kontiki import pause` and `resume`, for the control nodes on which the import does not run.
 
+pub(crate) mod lease;
+
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -46,6 +48,7 @@ pub(crate) async fn pause() -> Result<()> {
         entries.other_api_servers = servers;
     })?;
     steps::done("Noted the cluster's API servers.");
+    lease::keep_in_background()?;
     old.pause().await?;
     steps::until(STOP_MAX, "the API server does not stop", || async {
         ensure!(credentials.probe(own).await != Responder::OldApiServer, "it still answers");

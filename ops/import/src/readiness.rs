@@ -21,7 +21,9 @@ use crate::{server::takeover::LEASES, steps};
 const RENEWAL_MAX: Duration = Duration::from_secs(20);
 /// How long a kubelet takes from its first renewal to its first reports of pods.
 const FIRST_REPORTS: Duration = Duration::from_secs(3);
-const PROBES_MAX: Duration = Duration::from_secs(60);
+/// How long to wait beyond the time that the slowest probe needs.
+const PROBES_MARGIN: Duration = Duration::from_secs(30);
+const PROBES_MAX: Duration = Duration::from_secs(600);
 /// A pod that has not been ready for longer has another reason.
 const RECENT: SignedDuration = SignedDuration::from_mins(3);
 
@@ -31,7 +33,7 @@ pub(crate) async fn wait(client: &Client) -> Result<()> {
     let control = ListOptions::default().labels("node-role.kubernetes.io/control-plane");
     let nodes = &client.list::<Node>(&control).await?.items;
     let before = &renewals(client, nodes).await?;
-    // A node that is off renews nothing, and changes no status either.
+    // A node that is off renews nothing.
     let _ = steps::until(RENEWAL_MAX, "a kubelet is silent", || async {
         let now = renewals(client, nodes).await?;
         ensure!(before.iter().all(|(node, version)| now.get(node) != Some(version)));
@@ -39,21 +41,40 @@ pub(crate) async fn wait(client: &Client) -> Result<()> {
     })
     .await;
     tokio::time::sleep(FIRST_REPORTS).await;
-    let recovered = steps::until(PROBES_MAX, "pods stay unready until their takeover", || async {
-        let mut unready = Vec::new();
-        for node in nodes {
-            let own = ListOptions::default().fields(&format!("spec.nodeName={}", node.name()));
-            let pods = client.list::<Pod>(&own).await?.items;
-            let waiting = pods.iter().filter(|pod| awaits_probe(pod, Timestamp::now()));
-            unready.extend(waiting.map(|pod| ObjectKey::from_object(pod).to_string()));
-        }
-        ensure!(unready.is_empty(), "{}", unready.join(", "));
+    let start = Timestamp::now();
+    let slowest = unready(client, nodes, start).await?.iter().map(time_to_probe).max();
+    let limit = PROBES_MAX.min(slowest.unwrap_or_default() + PROBES_MARGIN);
+    let failure = "these pods stay out of their Services, so take their nodes over first";
+    let recovered = steps::until(limit, failure, || async {
+        let pods = unready(client, nodes, start).await?;
+        let names = Vec::from_iter(pods.iter().map(|pod| ObjectKey::from_object(pod).to_string()));
+        ensure!(names.is_empty(), "{}", names.join(", "));
         Ok(())
     });
     if let Err(error) = recovered.await {
         Output.note(&printable(&format!("Warning: {error:#}.")));
     }
     Ok(())
+}
+
+async fn unready(client: &Client, nodes: &[Node], start: Timestamp) -> Result<Vec<Pod>> {
+    let mut pods = Vec::new();
+    for node in nodes {
+        let own = ListOptions::default().fields(&format!("spec.nodeName={}", node.name()));
+        pods.extend(client.list::<Pod>(&own).await?.items);
+    }
+    pods.retain(|pod| awaits_probe(pod, start));
+    Ok(pods)
+}
+
+/// Returns how long the slowest readiness probe of a pod may take to succeed.
+fn time_to_probe(pod: &Pod) -> Duration {
+    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
+    let seconds = containers.filter_map(|container| {
+        let probe = container.readiness_probe.as_ref()?;
+        u64::try_from(probe.period_seconds?.saturating_mul(probe.success_threshold?)).ok()
+    });
+    Duration::from_secs(seconds.max().unwrap_or_default())
 }
 
 /// Returns the version of each node's Lease.

@@ -1,6 +1,6 @@
 //! The old container runtime, and the static pods of the control plane in it.
 
-use std::{process::Stdio, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use k8s_cri::v1 as cri;
@@ -12,7 +12,7 @@ use tokio::net::UnixStream;
 use super::Installation;
 use crate::{
     pods::{Stopper, is_ready},
-    steps,
+    steps, systemd,
 };
 
 /// An API server would wait for its watches for a minute, and their clients reconnect anyway.
@@ -54,13 +54,7 @@ fn start_containerd(old: &Installation) -> Result<tokio::process::Child> {
     command.arg("--root").arg(data_dir.join("agent/containerd"));
     command.arg("--address").arg(&old.runtime_socket);
     command.arg("--state").arg(old.runtime_socket.with_file_name(""));
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    #[expect(unsafe_code, reason = "the closure makes one system call, which is safe after a fork")]
-    unsafe {
-        // It has to outlast this command and its terminal.
-        command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?));
-    }
-    command.spawn().context("cannot start the containerd of k3s")
+    systemd::spawn_detached(command).context("cannot start the containerd of k3s")
 }
 
 /// Stops the old kubelet, and keeps it from starting. The containerd of k3s is started again at once:

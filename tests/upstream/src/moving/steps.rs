@@ -85,6 +85,10 @@ pub(super) fn import(site: &Site, witness: &mut Witness, kubelet_config: &str) -
     for host in others {
         site.kontiki(host, "import pause")?;
     }
+    if !others.is_empty() {
+        // Users take their time, and after 50 s a silent node's pods would no longer be ready.
+        std::thread::sleep(std::time::Duration::from_secs(60));
+    }
     site.kontiki(site.first(), "import")?;
     witness.check_waiting(kubelet_config, &processes)
 }

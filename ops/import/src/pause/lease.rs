@@ -1,0 +1,65 @@
+//! Renews the Lease of a paused node in place of its kubelet.
+//!
+//! That kubelet is stopped with k3s, or knows only the API server of its own host, as kubeadm sets it
+//! up. The remaining controllers would take the node for lost, and its pods out of their Services.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::coordination::v1::Lease;
+use kontiki_api::meta;
+use kontiki_client::{ObjectKey, Patch};
+use kontiki_json::json;
+
+use crate::{
+    connection::{NodeAccess, Responder},
+    journal::Entries,
+    old::Installation,
+    server::takeover::LEASES,
+    systemd,
+};
+
+/// The hidden subcommand of `kontiki import` that calls [`keep`].
+pub(crate) const VERB: &str = "keep-lease";
+const INTERVAL: Duration = Duration::from_secs(2);
+const RENEWAL_MAX: Duration = Duration::from_secs(5);
+/// A kubelet that works renews its Lease every ten seconds.
+const OVERDUE: SignedDuration = SignedDuration::from_secs(12);
+
+pub(super) fn keep_in_background() -> Result<()> {
+    let mut command = tokio::process::Command::new(std::env::current_exe()?);
+    command.args(["import", VERB]);
+    systemd::spawn_detached(command).map(drop).context("cannot keep the node's Lease")
+}
+
+/// Returns once the host is resumed or Kontiki serves the cluster.
+pub(crate) async fn keep() -> Result<()> {
+    let access = NodeAccess::load(&Installation::find()?.kubelet_kubeconfig)?;
+    let credentials = access.credentials();
+    loop {
+        let entries = Entries::read()?;
+        let servers = &entries.other_api_servers;
+        if !entries.is_paused || !credentials.find(servers, Responder::Kontiki).await.is_empty() {
+            return Ok(());
+        }
+        let answering = credentials.find(servers, Responder::OldApiServer).await;
+        if !answering.is_empty() {
+            // The next round tries again.
+            let _ = tokio::time::timeout(RENEWAL_MAX, renew(&access, &answering)).await;
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+async fn renew(access: &NodeAccess, servers: &[String]) -> Result<()> {
+    let client = access.credentials().client(servers)?;
+    let lease = client.get::<Lease>(LEASES, &access.name).await?;
+    let renewed = lease.spec.and_then(|spec| spec.renew_time);
+    let now = Timestamp::now();
+    if renewed.is_none_or(|renewed| now.duration_since(renewed.0) > OVERDUE) {
+        let renewal = Patch::Merge(json!({"spec": {"renewTime": meta::micro_time(now)}}));
+        client.patch::<Lease>(&ObjectKey::new(LEASES, &access.name), renewal).await?;
+    }
+    Ok(())
+}
