@@ -35,7 +35,7 @@ begin() {
         [ -L "$link" ] || continue
         name=${link##*/}
         file=$(losetup --noheadings --output BACK-FILE "$(readlink "$link")" 2>/dev/null)
-        # An image may be a link, or may have been renamed or deleted while it was attached.
+        # An attached image may have got a suffix, such as "(deleted)", or may be a link.
         case $file in
         */"$name.img"* | */copies/"$name"/data*) ;;
         "$(readlink -m "$images/$name.img")" | "$(readlink -m "$images/copies/$name/data")") ;;

@@ -48,7 +48,7 @@ pub(crate) async fn pause() -> Result<()> {
         entries.other_api_servers = servers;
     })?;
     steps::done("Noted the cluster's API servers.");
-    lease::keep_in_background()?;
+    lease::keep_in_background(&old)?;
     old.pause().await?;
     steps::until(STOP_MAX, "the API server does not stop", || async {
         ensure!(credentials.probe(own).await != Responder::OldApiServer, "it still answers");

@@ -15,7 +15,7 @@ use kontiki_api::Object;
 use kontiki_client::{Client, ListOptions, ObjectKey};
 use kontiki_command::{output::Output, render::printable};
 
-use crate::{server::takeover::LEASES, steps};
+use crate::{pause, server::takeover::LEASES, steps};
 
 /// A kubelet renews its Lease when it starts, and then every ten seconds.
 const RENEWAL_MAX: Duration = Duration::from_secs(20);
@@ -32,11 +32,14 @@ pub(crate) async fn wait(client: &Client) -> Result<()> {
     Output.note("Waiting for the restarted kubelets to probe their pods.");
     let control = ListOptions::default().labels("node-role.kubernetes.io/control-plane");
     let nodes = &client.list::<Node>(&control).await?.items;
-    let before = &renewals(client, nodes).await?;
+    let before = &leases(client, nodes).await?;
     // A node that is off renews nothing.
     let _ = steps::until(RENEWAL_MAX, "a kubelet is silent", || async {
-        let now = renewals(client, nodes).await?;
-        ensure!(before.iter().all(|(node, version)| now.get(node) != Some(version)));
+        let now = leases(client, nodes).await?;
+        let has_renewed = |(node, lease): (&String, &Lease)| {
+            before.get(node) != Some(lease) && !pause::lease::is_kept(lease)
+        };
+        ensure!(now.iter().all(has_renewed));
         Ok(())
     })
     .await;
@@ -77,15 +80,13 @@ fn time_to_probe(pod: &Pod) -> Duration {
     Duration::from_secs(seconds.max().unwrap_or_default())
 }
 
-/// Returns the version of each node's Lease.
-async fn renewals(client: &Client, nodes: &[Node]) -> Result<BTreeMap<String, String>> {
-    let mut versions = BTreeMap::new();
+async fn leases(client: &Client, nodes: &[Node]) -> Result<BTreeMap<String, Lease>> {
+    let mut leases = BTreeMap::new();
     for node in nodes {
         let lease = client.find::<Lease>(LEASES, node.name()).await?;
-        let version = lease.and_then(|lease| lease.metadata.resource_version);
-        versions.extend(version.map(|version| (node.name().to_owned(), version)));
+        leases.extend(lease.map(|lease| (node.name().to_owned(), lease)));
     }
-    Ok(versions)
+    Ok(leases)
 }
 
 /// Whether a pod has lately lost its readiness, although the same containers still run.

@@ -27,7 +27,9 @@ const RENEWAL_MAX: Duration = Duration::from_secs(5);
 /// A kubelet that works renews its Lease every ten seconds.
 const OVERDUE: SignedDuration = SignedDuration::from_secs(12);
 
-pub(super) fn keep_in_background() -> Result<()> {
+pub(super) fn keep_in_background(old: &Installation) -> Result<()> {
+    // Nobody would see this failure in the other process.
+    NodeAccess::load(&old.kubelet_kubeconfig)?;
     let mut command = tokio::process::Command::new(std::env::current_exe()?);
     command.args(["import", VERB]);
     systemd::spawn_detached(command).map(drop).context("cannot keep the node's Lease")
@@ -52,13 +54,19 @@ pub(crate) async fn keep() -> Result<()> {
     }
 }
 
+/// Whether the last renewal was made here. A kubelet never sets the time of acquisition.
+pub(crate) fn is_kept(lease: &Lease) -> bool {
+    lease.spec.as_ref().is_some_and(|spec| spec.acquire_time == spec.renew_time)
+}
+
 async fn renew(access: &NodeAccess, servers: &[String]) -> Result<()> {
     let client = access.credentials().client(servers)?;
     let lease = client.get::<Lease>(LEASES, &access.name).await?;
     let renewed = lease.spec.and_then(|spec| spec.renew_time);
     let now = Timestamp::now();
     if renewed.is_none_or(|renewed| now.duration_since(renewed.0) > OVERDUE) {
-        let renewal = Patch::Merge(json!({"spec": {"renewTime": meta::micro_time(now)}}));
+        let time = meta::micro_time(now);
+        let renewal = Patch::Merge(json!({"spec": {"acquireTime": time, "renewTime": time}}));
         client.patch::<Lease>(&ObjectKey::new(LEASES, &access.name), renewal).await?;
     }
     Ok(())
