@@ -128,20 +128,24 @@ async fn check_first_server(
 ) -> Result<()> {
     let control = old.require_control()?;
     let credentials = control.key_files.administrator()?;
-    let others = credentials.find(&journal.entries.other_api_servers, Responder::Kontiki).await;
-    ensure!(
-        others.is_empty(),
-        "Kontiki still runs at {}; run `kontiki import back` there first",
-        others.join(" and ")
-    );
     // Only the server knows whether nodes are taken over, and an interrupted command may have left
     // it stopped.
     SERVER.start().await?;
     let client =
         &credentials.client(std::slice::from_ref(&control.local_address))?.without_retries();
     let limit = if arguments.force { ANSWER_MAX } else { node::SERVERS_MAX };
-    match steps::until(limit, NO_ANSWER, || Record::find(client)).await {
-        Ok(Some(record)) if !record.is_finishing => {
+    let record = steps::until(limit, NO_ANSWER, || Record::find(client)).await;
+    if let Ok(record) = &record {
+        ensure!(record.as_ref().is_some_and(|record| !record.is_finishing), ENDED);
+    }
+    let others = credentials.find(&journal.entries.other_api_servers, Responder::Kontiki).await;
+    ensure!(
+        others.is_empty(),
+        "Kontiki still runs at {}; run `kontiki import back` there first",
+        others.join(" and ")
+    );
+    match record {
+        Ok(_) => {
             let own_name = journal.entries.takeover.as_ref().map(|takeover| &takeover.access.name);
             check_all_have_left(client, own_name, arguments.force).await?;
             let digests = Digests::load()?.context("the list of imported objects is missing")?;
@@ -151,7 +155,6 @@ async fn check_first_server(
                 Err(error) => Output.note(&format!("Cannot list what is lost: {error:#}.")),
             }
         }
-        Ok(_) => bail!(ENDED),
         Err(error) if !arguments.force => return Err(error),
         Err(_) => Output.note("All changes of objects since the import are lost."),
     }
