@@ -222,8 +222,7 @@ async fn volume_is_staged_again_after_a_failed_unstage() {
             .ends_with(&["NodeStageVolume v3", "NodePublishVolume v3"].map(str::to_owned))
     );
     delete(&api, &second).await;
-    node.eventually("the folders to be removed", async || has_no_pods(&node)).await;
-    node.assert_nothing_left().await;
+    node.expect_nothing_left().await;
     tasks.stop().await;
     node.stop().await;
 }
@@ -249,8 +248,7 @@ async fn pod_goes_although_its_volume_is_unstaged_only_later() {
     let (driver, tasks) = serve(&node, |_| {});
     let is_unstaged = async || steps(&driver).iter().any(|step| step == "NodeUnstageVolume v6");
     node.eventually("the volume to be unstaged", is_unstaged).await;
-    node.eventually("the folder to be removed", async || has_no_pods(&node)).await;
-    node.assert_nothing_left().await;
+    node.expect_nothing_left().await;
     tasks.stop().await;
     node.stop().await;
 }
@@ -304,7 +302,7 @@ async fn failed_stage_leaves_a_volume_that_is_in_use() {
     delete(&api, &second).await;
     delete(&api, &first).await;
     node.eventually("the volume to be unstaged", async || count("NodeUnstageVolume v4") > 0).await;
-    node.assert_nothing_left().await;
+    node.expect_nothing_left().await;
     tasks.stop().await;
     node.stop().await;
 }

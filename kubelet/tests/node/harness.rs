@@ -212,16 +212,24 @@ impl TestNode {
         let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
         let below = format!("{}/pods/", self.dir.display());
         assert!(!mounts.contains(&below), "mounts below {below}");
-        let cgroup = format!("/sys/fs/cgroup/memory{}", self.options.cgroup_root);
-        for parent in ["", "/burstable", "/besteffort"] {
-            let Ok(entries) = std::fs::read_dir(format!("{cgroup}{parent}")) else { continue };
-            let pods: Vec<_> = entries
-                .flatten()
-                .map(|entry| entry.file_name().to_string_lossy().into_owned())
-                .filter(|name| name.starts_with("pod"))
-                .collect();
-            assert!(pods.is_empty(), "cgroups {pods:?}");
-        }
+        assert_eq!(self.pod_cgroups(), [""; 0], "cgroups");
+    }
+
+    /// Waits for the removal of orphaned pods. No object in the API tells when that has ended, and
+    /// a volume is released before its pod's folder and cgroup go.
+    pub(crate) async fn expect_nothing_left(&self) {
+        let has_no_folders = || std::fs::read_dir(self.dir.join("pods")).unwrap().next().is_none();
+        let has_ended = async || has_no_folders() && self.pod_cgroups().is_empty();
+        self.eventually("the pods' folders and cgroups to be removed", has_ended).await;
+        self.assert_nothing_left().await;
+    }
+
+    fn pod_cgroups(&self) -> Vec<String> {
+        let root = format!("/sys/fs/cgroup/memory{}", self.options.cgroup_root);
+        let parents = ["", "/burstable", "/besteffort"].map(|class| format!("{root}{class}"));
+        let entries = parents.iter().flat_map(std::fs::read_dir).flatten().flatten();
+        let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+        names.filter(|name| name.starts_with("pod")).collect()
     }
 
     /// Waits for an Event. Events are written in the background, so an Event may arrive after the

@@ -255,7 +255,7 @@ async fn data_of_a_local_volume_survives_container_pod_agent_and_reboot() {
     })
     .await;
     assert!(!path.exists() && !Path::new(&image).exists());
-    node.assert_nothing_left().await;
+    node.expect_nothing_left().await;
     node.stop().await;
 }
 
