@@ -35,17 +35,17 @@ pub(super) fn keep_in_background(old: &Installation) -> Result<()> {
     systemd::spawn_detached(command).map(drop).context("cannot keep the node's Lease")
 }
 
-/// Returns once the host is resumed or Kontiki serves the cluster.
+/// Returns once the host is resumed or taken over. Until then its pods run, and the cluster may go
+/// back to the old controllers.
 pub(crate) async fn keep() -> Result<()> {
     let access = NodeAccess::load(&Installation::find()?.kubelet_kubeconfig)?;
     let credentials = access.credentials();
     loop {
         let entries = Entries::read()?;
-        let servers = &entries.other_api_servers;
-        if !entries.is_paused || !credentials.find(servers, Responder::Kontiki).await.is_empty() {
+        if !entries.is_paused || entries.takeover.is_some_and(|takeover| takeover.is_claimed) {
             return Ok(());
         }
-        let answering = credentials.find(servers, Responder::OldApiServer).await;
+        let answering = credentials.find(&entries.other_api_servers, Responder::OldApiServer).await;
         if !answering.is_empty() {
             // The next round tries again.
             let _ = tokio::time::timeout(RENEWAL_MAX, renew(&access, &answering)).await;
