@@ -74,7 +74,7 @@ impl<'a> Witness<'a> {
     pub(super) fn check(&mut self, stage: Stage) -> Result<()> {
         let site = self.site;
         self.await_service()?;
-        site.progress.log(&format!("longest interruptions: {}", self.clients.take_gaps()));
+        self.log_interruptions();
         self.compare(stage)?;
         self.check_credentials(site.lab.lan(), &site.endpoint().to_string(), stage);
         self.note("the webhook converts", site.until("it converts", || check_widgets(site)));
@@ -87,6 +87,11 @@ impl<'a> Witness<'a> {
         let outcome = self.upgrade_release();
         self.note("Helm lists and upgrades its release", outcome);
         Ok(())
+    }
+
+    /// Prints how long the clients have waited since the previous call.
+    pub(super) fn log_interruptions(&self) {
+        self.site.progress.log(&format!("longest interruptions: {}", self.clients.take_gaps()));
     }
 
     /// Waits until all workloads are ready and all clients are served.
