@@ -23,7 +23,7 @@ use crate::{
 /// The finalizer of external provisioners, which they remove only from their own volumes.
 const FOREIGN_FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
 
-/// How long a node may measure a folder, be unreachable, or wait for pods that nobody evicts.
+/// How long a node may be unreachable, or wait for pods that nobody evicts.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 
 /// The annotation [`ADOPTED_FROM`], of which a node reads only the folder.

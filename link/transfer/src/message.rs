@@ -126,6 +126,13 @@ pub struct Progress {
     pub total: u64,
 }
 
+impl Progress {
+    /// Whether the task still counts its bytes. `done` then only tells that it advances.
+    pub fn is_counting(self) -> bool {
+        self.total == 0 && self.done > 0
+    }
+}
+
 pub type Report<'a> = &'a (dyn Fn(Progress) + Send + Sync);
 
 /// The master key of one repository, in restic's JSON.

@@ -135,6 +135,9 @@ impl fmt::Display for Activity {
         if let Some(error) = error {
             return write!(f, "{name} failed: {error}");
         }
+        if progress.is_counting() {
+            return write!(f, "{name}: counting the files");
+        }
         write!(f, "{name}: {} of {}", size_text(progress.done), size_text(progress.total))?;
         match *seconds_left {
             None => Ok(()),

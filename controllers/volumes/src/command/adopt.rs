@@ -168,10 +168,10 @@ async fn follow(
     }
 }
 
-/// Returns the bytes that the node has copied, if it is at work.
+/// Returns the bytes that the node has copied, if it is at work and has counted them.
 fn copied(volume: &PersistentVolume) -> Option<u64> {
     let activity = stored::<Activity>(volume, PROGRESS)?;
-    activity.error.is_none().then_some(activity.progress.done)
+    (activity.error.is_none() && !activity.progress.is_counting()).then_some(activity.progress.done)
 }
 
 /// Ends an adoption that is under way. Returns `false` if the volume is Kontiki's for good.

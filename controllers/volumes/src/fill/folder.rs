@@ -1,6 +1,10 @@
 //! Lets a node fill an adopted volume from its former folder.
 
-use std::{io, time::Duration};
+use std::{
+    io,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, anyhow};
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
@@ -74,13 +78,17 @@ impl Filler {
         reports: &watch::Sender<Progress>,
     ) -> Result<Outcome> {
         let node = node_of(volume).unwrap_or_default();
+        let counted = AtomicU64::new(0);
         let report = |progress: Progress| {
-            // Each new connection repeats the first report, which must not renew the limit.
+            // Each new connection counts and reports anew, which must not renew the limit.
             reports.send_if_modified(|last| {
+                if progress.is_counting() {
+                    return counted.fetch_max(progress.done, Relaxed) < progress.done;
+                }
                 let before = std::mem::replace(last, progress);
                 before.total == 0 || before.done != progress.done
             });
-            // The command takes published progress as its sign to evict the pods.
+            // The command takes a published total as its sign to evict the pods.
             if refusal_of_empty(adoption, progress).is_none() {
                 publisher.report(progress);
             }
@@ -127,8 +135,8 @@ async fn supervise(
         }
     }
     anyhow!(
-        "node {} has copied nothing for {limit:?}, because it is unreachable, a pod still has the \
-         folder, or its files take that long to count; run `kontiki volume adopt` again",
+        "node {} has copied nothing for {limit:?}, because it is unreachable or a pod still has \
+         the folder; run `kontiki volume adopt` again",
         adoption.folder.node
     )
 }
@@ -159,8 +167,8 @@ mod tests {
     use super::*;
     use crate::fake::Fake;
 
-    /// Returns the volume after the leader has given up on a node that sends only this answer.
-    async fn given_up(may_be_empty: bool, answer: fn(&str, &Task) -> Message) -> Value {
+    /// Returns the volume once the limit has passed for a node that answers each connection like this.
+    async fn after_the_limit(may_be_empty: bool, answer: fn(&str, &Task) -> Message) -> Value {
         let fake = Fake::new();
         let adoption = json!({"node": "n1", "path": "/old", "mayBeEmpty": may_be_empty});
         let annotations = json!({ADOPTED_FROM: adoption.to_string(), SOURCE: r#"{"folder":7}"#});
@@ -181,9 +189,23 @@ mod tests {
             [(false, "/old on node n1 is empty"), (true, "copied nothing")]
         {
             let empty = |_: &str, _: &Task| Message::Progress(Progress { done: 0, total: BLOCK });
-            let volume = given_up(may_be_empty, empty).await;
+            let volume = after_the_limit(may_be_empty, empty).await;
             assert_eq!(volume["spec"]["local"]["path"], "/old", "{volume}");
             assert!(volume.to_string().contains(expected), "{volume}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_may_count_files_as_long_as_it_advances() {
+        static COUNTED: AtomicU64 = AtomicU64::new(BLOCK);
+        let advancing = |_: &str, _: &Task| {
+            Message::Progress(Progress { done: COUNTED.fetch_add(BLOCK, Relaxed), total: 0 })
+        };
+        let volume = after_the_limit(false, advancing).await;
+        assert_eq!(volume["spec"]["local"]["path"], "/data/v", "{volume}");
+
+        let stuck = |_: &str, _: &Task| Message::Progress(Progress { done: BLOCK, total: 0 });
+        let volume = after_the_limit(false, stuck).await;
+        assert_eq!(volume["spec"]["local"]["path"], "/old", "{volume}");
     }
 }

@@ -15,7 +15,6 @@ use std::{
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kontiki_api::Object;
-use kontiki_base::CancellationToken;
 use kontiki_transfer::{
     Message, Progress, Sender,
     state::{ADOPTED_FROM, Folder, SOURCE, Source},
@@ -25,7 +24,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use self::tree::Usage;
+use self::tree::{BLOCK, Usage};
 use super::{
     copy::Temporary,
     image::{self, Image},
@@ -59,29 +58,23 @@ pub(super) async fn run(
         return in_background(move || check_label(&file, &label)).await;
     }
 
-    // The command evicts pods only after this first report, so a refusal interrupts nothing.
-    let usage = measure(&folder, &directory).await?;
-    sender.message(&Message::Progress(Progress { done: 0, total: usage.bytes })).await?;
+    let count = async |earlier: u64| {
+        let (progress, latest) = watch::channel(0);
+        let counted = || Progress { done: earlier + BLOCK.max(*latest.borrow()), total: 0 };
+        reporting(sender, counted, measure(&folder, &directory, progress)).await
+    };
+    let while_in_use = count(0).await?;
+    // The command evicts pods only after this report, so a refusal interrupts nothing.
+    sender.message(&Message::Progress(Progress { done: 0, total: while_in_use.bytes })).await?;
     while !manager.storage.retire_folder(name, attempt) {
         sleep(UNUSED_INTERVAL).await;
     }
-    let usage = measure(&folder, &directory).await?;
+    let usage = count(while_in_use.bytes).await?;
     let (progress, latest) = watch::channel(0);
-    let reporting = async {
-        loop {
-            sleep(REPORT_INTERVAL).await;
-            let done = usage.bytes.min(*latest.borrow());
-            let message = Message::Progress(Progress { done, total: usage.bytes });
-            if let Err(error) = sender.message(&message).await {
-                return error;
-            }
-        }
-    };
+    let copied = || Progress { done: usage.bytes.min(*latest.borrow()), total: usage.bytes };
     let size = image_size(usage).max(capacity);
-    let filled = tokio::select! { biased;
-        filled = Box::pin(fill(&folder, &directory, size, &label, progress)) => filled?,
-        error = reporting => return Err(error),
-    };
+    let filling = Box::pin(fill(&folder, &directory, size, &label, progress));
+    let filled = reporting(sender, copied, filling).await?;
 
     let lock = manager.local_volumes.lock(name).lock_owned().await;
     let (_, current, _) = request(manager, name).await?;
@@ -94,6 +87,29 @@ pub(super) async fn run(
         image::publish(filled.path(), &file)
     })
     .await
+}
+
+/// Does the work, and reports its progress while it lasts.
+async fn reporting<T>(
+    sender: &Sender,
+    progress: impl Fn() -> Progress,
+    work: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let reports = async {
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            sender.message(&Message::Progress(progress())).await?;
+        }
+    };
+    tokio::select! { biased;
+        outcome = work => outcome,
+        failure = reports => failure,
+    }
+}
+
+/// Publishes the bytes that are done. Fails once nobody waits for the work, which ends its thread.
+fn advance(progress: &watch::Sender<u64>, done: u64) -> io::Result<()> {
+    progress.send(done).map_err(|_| io::Error::other("the session has ended"))
 }
 
 /// Returns a volume that waits for a folder of this node, the attempt, and that folder. The path
@@ -128,7 +144,11 @@ fn check_label(file: &Path, label: &str) -> io::Result<()> {
 }
 
 /// Measures the folder, and fails unless a copy of it fits in `directory`.
-async fn measure(folder: &Path, directory: &Path) -> io::Result<Usage> {
+async fn measure(
+    folder: &Path,
+    directory: &Path,
+    progress: watch::Sender<u64>,
+) -> io::Result<Usage> {
     let folder = folder.to_owned();
     let directory = directory.to_owned();
     in_background(move || {
@@ -139,7 +159,7 @@ async fn measure(folder: &Path, directory: &Path) -> io::Result<Usage> {
             let reason = format!("{shown} is not a folder, or contains the node's local volumes");
             return Err(io::Error::other(reason));
         }
-        let usage = tree::measure(&real)?;
+        let usage = tree::measure(&real, &mut |done| advance(&progress, done))?;
         space::check(&directory, usage.bytes + OVERHEAD)?;
         Ok(usage)
     })
@@ -179,8 +199,6 @@ async fn fill(
     };
     image.mount_temporary(&mount_point.0).await.map_err(io::Error::other)?;
 
-    let cancelled = CancellationToken::new();
-    let _cancel_on_drop = cancelled.clone().drop_guard();
     let folder = folder.to_owned();
     let directory = directory.to_owned();
     in_background(move || {
@@ -191,10 +209,7 @@ async fn fill(
         image::open_to_all(&target)?;
         let mut checked = 0;
         tree::copy(&fs::canonicalize(folder)?, &target, &mut |done| {
-            if cancelled.is_cancelled() {
-                return Err(io::Error::other("the session has ended"));
-            }
-            progress.send_replace(done);
+            advance(&progress, done)?;
             if done - checked >= space::CHECK_BYTES {
                 checked = done;
                 rustix::fs::syncfs(&root)?;

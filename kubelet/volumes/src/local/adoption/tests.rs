@@ -61,7 +61,7 @@ async fn an_image_has_all_that_its_folder_has() {
     }
     lchown(folder.join("outside"), Some(5), Some(6)).unwrap();
 
-    let usage = tree::measure(&folder).unwrap();
+    let usage = tree::measure(&folder, &mut |_| Ok(())).unwrap();
     assert_eq!(usage.files, 7);
     assert_eq!(image_size(usage), 33 << 20);
     let (progress, done) = watch::channel(0);
@@ -83,7 +83,7 @@ async fn an_image_has_all_that_its_folder_has() {
 
     // A copy that does not fit leaves neither a file nor a mount.
     fs::write(folder.join("large"), vec![1; 9 << 20]).unwrap();
-    let (progress, _) = watch::channel(0);
+    let (progress, _done) = watch::channel(0);
     let error = fill(&folder, &directory, 8 << 20, "2b", progress).await.err().unwrap();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull, "{error}");
     let temporaries = directory.join(image::TEMPORARY);
@@ -102,7 +102,8 @@ async fn only_a_folder_beside_the_volumes_is_adopted() {
     fs::create_dir(&directory).unwrap();
     fs::write(root.path().join("file"), "").unwrap();
     for (name, expected) in [("lost", "cannot open"), ("file", "not a folder"), ("", "contains")] {
-        let error = measure(&root.path().join(name), &directory).await.unwrap_err();
+        let (progress, _counted) = watch::channel(0);
+        let error = measure(&root.path().join(name), &directory, progress).await.unwrap_err();
         assert!(error.to_string().contains(expected), "{name}: {error}");
     }
 }

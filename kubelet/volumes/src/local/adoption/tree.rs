@@ -23,7 +23,7 @@ use rustix::{
 };
 use walkdir::WalkDir;
 
-const BLOCK: u64 = 4096;
+pub(super) const BLOCK: u64 = 4096;
 /// The size of one read. It exceeds the kernel's limit for a list of attributes, and for a value.
 const PIECE: usize = 1 << 20;
 const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
@@ -37,11 +37,11 @@ pub(super) struct Usage {
     pub files: u64,
 }
 
-/// Receives the bytes that are done, and stops the copy by failing.
+/// Receives the bytes that are done, and stops the work by failing.
 pub(super) type Report<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
 
 /// Measures a tree. Files that pods delete meanwhile are left out.
-pub(super) fn measure(root: &Path) -> io::Result<Usage> {
+pub(super) fn measure(root: &Path, report: Report<'_>) -> io::Result<Usage> {
     let mut usage = Usage::default();
     let mut linked = HashSet::new();
     for entry in WalkDir::new(root) {
@@ -67,6 +67,7 @@ pub(super) fn measure(root: &Path) -> io::Result<Usage> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             outcome => outcome?,
         }
+        report(usage.bytes)?;
     }
     Ok(usage)
 }
