@@ -6,10 +6,15 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::Args;
+use futures::future::select_ok;
+use http::{Request, header::HOST};
+use kontiki_base::http1::send_once;
+use kontiki_client::Body;
 use kontiki_command::output::Output;
+use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
-    connection::{Responder, announced_api_servers},
+    connection::{ANSWER_MAX, Responder, announced_api_servers},
     journal::Journal,
     old::Installation,
     steps,
@@ -17,6 +22,8 @@ use crate::{
 
 const STOP_MAX: Duration = Duration::from_secs(120);
 const START_MAX: Duration = Duration::from_secs(300);
+/// k3s takes the loopback address of the family that its Services have.
+const ETCD_HEALTH_OF_K3S: [&str; 2] = ["[::1]:2381", "127.0.0.1:2381"];
 
 #[derive(Args, Debug)]
 pub(crate) struct ResumeArguments {
@@ -55,7 +62,30 @@ pub(crate) async fn pause() -> Result<()> {
         Ok(())
     })
     .await?;
+    if old.k3s.as_ref().is_some_and(|k3s| k3s.has_etcd) {
+        await_etcd_of_k3s().await;
+    }
     Output.line("The API server, controllers and scheduler of this host are paused.")
+}
+
+/// k3s' member of etcd restarts with it. If the next host were paused meanwhile, etcd would lose its
+/// quorum. This only warns, because the user may have moved the port.
+async fn await_etcd_of_k3s() {
+    let is_healthy = async |address: &str| -> Result<()> {
+        let request = Request::get("/health").header(HOST, address).body(Body::empty())?;
+        let response = send_once(TcpStream::connect(address).await?, request).await?;
+        ensure!(response.status().is_success(), "it answers {}", response.status());
+        Ok(())
+    };
+    let failure = "check that this host's etcd works before you pause another, because its \
+                   port 2381 does not say so";
+    let outcome = steps::until(STOP_MAX, failure, || async {
+        let attempts = ETCD_HEALTH_OF_K3S.map(|address| Box::pin(is_healthy(address)));
+        timeout(ANSWER_MAX, select_ok(attempts)).await?.map(drop)
+    });
+    if let Err(error) = outcome.await {
+        Output.note(&format!("Warning: {error:#}."));
+    }
 }
 
 pub(crate) async fn resume(arguments: ResumeArguments) -> Result<()> {

@@ -55,7 +55,7 @@ start_etcd() {
         --listen-peer-urls="https://$address:2380" --initial-advertise-peer-urls="https://$address:2380" \
         --peer-cert-file=$tls/etcd/peer-server-client.crt --peer-key-file=$tls/etcd/peer-server-client.key \
         --peer-trusted-ca-file=$tls/etcd/peer-ca.crt --peer-client-cert-auth \
-        --heartbeat-interval=500 --election-timeout=5000
+        --listen-metrics-urls=http://127.0.0.1:2381 --heartbeat-interval=500 --election-timeout=5000
 }
 
 start_api_server() {
