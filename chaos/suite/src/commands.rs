@@ -95,6 +95,9 @@ pub(crate) struct Selection {
     /// Run all scenarios named partial-*
     #[arg(long)]
     partial: bool,
+    /// Run only the Ith of N parts of the scenarios
+    #[arg(long, value_name = "I/N", value_parser = part, conflicts_with_all = ["pairs", "random"])]
+    part: Option<(usize, usize)>,
     /// Run random pairs of faults for at least so long, and check for leaks
     #[arg(long, value_name = "TIME", value_parser = |text: &str| duration_up_to(text, 24))]
     pairs: Option<Duration>,
@@ -172,6 +175,13 @@ impl Selection {
         let is_selected =
             |name: &&str| if name.starts_with("partial-") { self.partial } else { self.all };
         names.extend(BUILT_IN.iter().map(|(name, _)| *name).filter(is_selected));
+        if let Some((number, parts)) = self.part {
+            names = names.into_iter().skip(number - 1).step_by(parts).collect();
+            ensure!(
+                !names.is_empty(),
+                "part {number} of {parts} has no scenario; take fewer parts"
+            );
+        }
         names.extend(self.random.then_some("random"));
         names.extend(self.pairs.map(|_| "pairs"));
         let first = u64::from(self.seed.unwrap_or_else(rand::random));
@@ -352,6 +362,14 @@ fn cancelled_by_signals() -> Result<CancellationToken> {
     Ok(token)
 }
 
+fn part(text: &str) -> Result<(usize, usize), &'static str> {
+    let numbers = || {
+        let (number, parts) = text.split_once('/')?;
+        Some((number.parse().ok()?, parts.parse().ok()?))
+    };
+    numbers().filter(|(number, parts)| (1..=*parts).contains(number)).ok_or("write a part as 2/3")
+}
+
 /// The history is kept in memory, which limits the length of a run.
 fn duration(text: &str) -> Result<Duration, String> {
     duration_up_to(text, 1)
@@ -361,4 +379,32 @@ fn duration_up_to(text: &str, hours: i64) -> Result<Duration, String> {
     let duration = kontiki_api::duration::parse(text)?;
     let is_valid = (1..=hours * 3600).contains(&duration.as_secs());
     is_valid.then(|| duration.unsigned_abs()).ok_or_else(|| format!("use 1s to {hours}h"))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches;
+
+    use super::*;
+
+    fn chosen(line: &str) -> Result<Vec<String>> {
+        let command = Selection::augment_args(clap::Command::new("run").no_binary_name(true));
+        let selection =
+            Selection::from_arg_matches(&command.try_get_matches_from(line.split(' '))?)?;
+        Ok(selection.plans()?.into_iter().map(|plan| plan.name).collect())
+    }
+
+    #[test]
+    fn the_parts_have_each_scenario_once() {
+        let parts = (1..=3).map(|number| chosen(&format!("--partial --part={number}/3")).unwrap());
+        let mut found = Vec::from_iter(parts.flatten());
+        let mut all = chosen("--partial").unwrap();
+        found.sort();
+        all.sort();
+        assert_eq!(found, all);
+        for wrong in ["--all --part=0/3", "--all --part=4/3", "--all --part=1", "smoke --part=2/2"]
+        {
+            assert!(chosen(wrong).is_err(), "{wrong}");
+        }
+    }
 }
