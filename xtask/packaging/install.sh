@@ -4,6 +4,8 @@
 # Only the last line does anything, so a download that was cut off has no effect.
 
 VERSION=@VERSION@
+# `cargo xtask sign` puts the public key of the release here.
+SIGNER=''
 PREFIX=/usr/local
 KONTIKI=$PREFIX/bin/kontiki
 SHARE=$PREFIX/share/kontiki
@@ -24,6 +26,7 @@ Usage: sh install.sh [OPTIONS]
 
   --from FILE|URL    The archive, or its folder [default: the folder of this script]
   --sha256 SUM       The archive's checksum [default: from SHA256SUMS in its folder]
+  --public-key FILE  The key that has signed SHA256SUMS [default: the one in this script, if any]
   --agent            Run a worker instead of a server
   --join ADDRESS     Any server of the cluster to join
   --token TOKEN      Token for joining; other users can see it, unlike \$KONTIKI_TOKEN
@@ -42,7 +45,7 @@ awaits_mount() { findmnt --fstab --mountpoint "$1" >/dev/null 2>&1 && ! mountpoi
 has_package() { [ -f /usr/bin/kontiki ] && [ ! -L /usr/bin/kontiki ]; }
 
 parse() {
-    from='' sha256='' role='' join='' start=yes timeout=120 action=install_node
+    from='' sha256='' public_key='' role='' join='' start=yes timeout=120 action=install_node
     confirmed='' force='' delete_volumes=''
     # If the caller has exported this name, every program would inherit the token.
     unset token
@@ -67,6 +70,7 @@ parse() {
     case $timeout in *[!0-9]* | 0*) fail "--timeout takes a number of seconds, such as 300" ;; esac
     case $join in *[!]A-Za-z0-9.:/_[-]*) fail "--join takes HOST or HOST:PORT" ;; esac
     case $token in *[![:graph:]]* | *\'*) fail "the token has a space or a quote; copy it again" ;; esac
+    [ -z "$sha256" ] || [ -z "$public_key" ] || fail "give either --sha256 or --public-key"
     [ "$action" = uninstall ] || [ -z "$confirmed$force$delete_volumes" ] ||
         fail "--yes, --force and --delete-local-volumes need --uninstall"
 }
@@ -75,6 +79,7 @@ set_option() {
     case $1 in
     --from) from=$2 ;;
     --sha256) sha256=$2 ;;
+    --public-key) public_key=$2 ;;
     --join) join=$2 ;;
     --token) token=$2 ;;
     --timeout) timeout=$2 ;;
@@ -134,6 +139,25 @@ fetch() {
     esac
 }
 
+# Fails unless $WORK/sums has the signature of the given or the built-in key, if there is one.
+verify_signature() {
+    if [ -n "$public_key" ]; then
+        cp -- "$public_key" "$WORK/key" || fail "cannot read $public_key"
+    elif [ -n "$SIGNER" ]; then
+        say "$SIGNER" >"$WORK/key"
+    else
+        say "Warning: no key vouches for SHA256SUMS, so it only detects damage." >&2
+        return
+    fi
+    has openssl || fail "the signature of SHA256SUMS needs openssl; install it, or give --sha256"
+    openssl pkey -pubin -in "$WORK/key" -noout 2>/dev/null ||
+        fail "${public_key:-this script} has no public key in the format PEM"
+    fetch "${from%"$name"}SHA256SUMS.sig" "$WORK/signature" ||
+        fail "cannot verify SHA256SUMS; put SHA256SUMS.sig next to it, or give --sha256"
+    openssl dgst -sha256 -verify "$WORK/key" -signature "$WORK/signature" "$WORK/sums" >/dev/null 2>&1 ||
+        fail "SHA256SUMS is not signed by the key in ${public_key:-this script}; do not trust these files"
+}
+
 # Leaves the verified files in $WORK/files.
 unpack() {
     case $(uname -sm) in
@@ -156,6 +180,7 @@ unpack() {
     if [ -z "$sha256" ]; then
         fetch "${from%"$name"}SHA256SUMS" "$WORK/sums" ||
             fail "cannot verify $name; put SHA256SUMS next to it, or give --sha256"
+        verify_signature
         while read -r sum file; do
             [ "${file#\*}" != "$name" ] || sha256=$sum
         done <"$WORK/sums"

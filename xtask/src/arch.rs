@@ -45,6 +45,14 @@ impl Arch {
         }
     }
 
+    /// Returns the file name of glibc's dynamic loader.
+    pub(crate) fn loader(self) -> &'static str {
+        match self {
+            Arch::Amd64 => "ld-linux-x86-64.so.2",
+            Arch::Arm64 => "ld-linux-aarch64.so.1",
+        }
+    }
+
     pub(crate) fn is_foreign(self) -> bool {
         self != Arch::HOST
     }

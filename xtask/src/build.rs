@@ -1,6 +1,6 @@
 //! Builds the product's binaries, in the profile of the tests or optimised.
 
-use std::{io::Write, path::PathBuf};
+use std::{io::Write, path::PathBuf, process::Command};
 
 use anyhow::{Context, Result, bail};
 
@@ -46,6 +46,9 @@ impl Profile {
                 "--features=kontiki-raft/failpoints",
             ]);
         }
+        if self == Profile::Release {
+            leave_out_paths(environment, &mut cargo)?;
+        }
         run_command(&mut cargo)
     }
 
@@ -86,6 +89,7 @@ pub(crate) fn release_for(environment: &Environment, arch: Arch) -> Result<PathB
     // Unlike RUSTFLAGS, the flags of `cargo rustc` do not compile the other crates again.
     let mut cargo = environment.cargo(["rustc", "--locked", "--release"]);
     cargo.args(["--package", "kontiki-cli", "--bin", "kontiki"]);
+    leave_out_paths(environment, &mut cargo)?;
     let mut binary = Profile::Release.binary(environment, "kontiki");
     if arch.is_foreign() {
         let target = environment.target.join(arch.name());
@@ -95,4 +99,18 @@ pub(crate) fn release_for(environment: &Environment, arch: Arch) -> Result<PathB
     }
     run_command(cargo.arg("--").arg(libstdcxx::static_flag(environment, arch)?))?;
     Ok(binary)
+}
+
+/// Keeps the folders of this machine out of the binary, so that any clone builds the same one.
+fn leave_out_paths(environment: &Environment, cargo: &mut Command) -> Result<()> {
+    let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
+    let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo")));
+    let home = home.context("neither CARGO_HOME nor HOME is set")?;
+    // Where several prefixes match, the last one counts.
+    let flags = [(&environment.root, "kontiki"), (&environment.target, "target"), (&home, "cargo")]
+        .map(|(folder, name)| format!("--remap-path-prefix={}=/{name}", folder.display()));
+    cargo.arg("--config").arg(format!("target.'cfg(unix)'.rustflags={flags:?}"));
+    // The wrapper's path would be hashed into the names of symbols, and only tests need it.
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", "");
+    Ok(())
 }

@@ -83,6 +83,11 @@ const VERBS: &[Verb] = &[
     Verb { name: "fuzz", help: "long runs of the fuzz targets, or of one", run: fuzz::run },
     Verb { name: "lint", help: "check JavaScript, Python and shell scripts", run: lint::run },
     Verb {
+        name: "lock",
+        help: "pin the current versions of the bundled programs",
+        run: release::bundle::lock::run,
+    },
+    Verb {
         name: "package",
         help: "build a Debian package that uses Debian's containerd, and print its path",
         run: package::run,
@@ -93,6 +98,11 @@ const VERBS: &[Verb] = &[
         run: release::run,
     },
     Verb { name: "setup", help: "install and build what the other verbs need", run: setup::run },
+    Verb {
+        name: "sign",
+        help: "sign the checksums of a release with the private key in a file",
+        run: release::checksums::sign,
+    },
     Verb {
         name: "tables",
         help: "generate the tables of API types from a Kubernetes source tree; --check: only compare",

@@ -1,7 +1,7 @@
 //! The Debian package. The package from `cargo xtask package` depends on Debian's containerd and
 //! other programs, whereas a release package bundles them in its binary.
 
-mod copyright;
+pub(crate) mod copyright;
 pub(crate) mod tree;
 
 use std::{
@@ -89,6 +89,7 @@ pub(crate) fn build(
     }
     let package = output.join(format!("kontiki_{version}_{architecture}.deb"));
     let mut build = Command::new("dpkg-deb");
+    build.env("SOURCE_DATE_EPOCH", tree.time.to_string());
     build.args(["--build", "--root-owner-group", effort.choose("-Znone", "-Zxz")]);
     capture(build.arg(&root).arg(&package))?;
     Ok(package)
@@ -112,7 +113,9 @@ fn libraries(tree: &Tree) -> Result<String> {
 fn size(root: &Path) -> Result<u64> {
     let mut bytes = 0;
     for entry in WalkDir::new(root) {
-        bytes += entry?.metadata()?.len();
+        let metadata = entry?.metadata()?;
+        // The size of a directory depends on the file system.
+        bytes += if metadata.is_file() { metadata.len() } else { 0 };
     }
     Ok(bytes.div_ceil(1024))
 }

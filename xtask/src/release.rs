@@ -1,9 +1,11 @@
 //! Builds the files that users download: an archive with its install script, packages, an image,
-//! and their checksums.
+//! a bill of materials, and their checksums.
 //!
 //! All of these files contain the same binary, which carries the programs of a node ([`bundle`]).
 
+mod bill;
 pub(crate) mod bundle;
+pub(crate) mod checksums;
 mod image;
 mod rpm;
 mod tarball;
@@ -12,7 +14,6 @@ use std::{
     fs,
     io::Write,
     path::{Path, PathBuf},
-    process::Command,
 };
 
 use anyhow::{Context, Result, bail, ensure};
@@ -20,7 +21,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::{
     arch::Arch,
     build,
-    environment::{Environment, capture, say},
+    environment::{Environment, say},
     package::{
         self, Effort,
         tree::{BINARY, COPYRIGHT, Tree, write},
@@ -92,13 +93,15 @@ pub(crate) fn make(
     output: &Path,
     effort: Effort,
 ) -> Result<PathBuf> {
-    let tree = bundled_tree(environment, arch, binary, output, effort)?;
+    let (tree, programs) = bundled_tree(environment, arch, binary, output, effort)?;
     let archive = tarball::build(environment, &tree, output, effort)?;
+    let (image, base) = image::build(environment, &tree, output, effort)?;
     let files = [
         archive.clone(),
         package::build(environment, &tree, &package::bundled_relations(&tree)?, output, effort)?,
         rpm::build(environment, &tree, output, effort)?,
-        image::build(environment, &tree, output, effort)?,
+        image,
+        bill::write(environment, &tree, &programs, &base, output)?,
     ];
     for file in files {
         say(&format!(
@@ -107,7 +110,7 @@ pub(crate) fn make(
             file.display()
         ));
     }
-    write_checksums(output, &tree.version)?;
+    checksums::write(output, &tree.version)?;
     Ok(archive)
 }
 
@@ -119,9 +122,9 @@ pub(crate) fn archive(
     output: &Path,
     effort: Effort,
 ) -> Result<PathBuf> {
-    let tree = bundled_tree(environment, arch, binary, output, effort)?;
+    let (tree, _) = bundled_tree(environment, arch, binary, output, effort)?;
     let archive = tarball::build(environment, &tree, output, effort)?;
-    write_checksums(output, &tree.version)?;
+    checksums::write(output, &tree.version)?;
     Ok(archive)
 }
 
@@ -131,45 +134,34 @@ fn bundled_tree(
     binary: &Path,
     output: &Path,
     effort: Effort,
-) -> Result<Tree> {
+) -> Result<(Tree, Vec<bundle::Package>)> {
     arch.ensure_tools()?;
     let tree = Tree::new(environment, arch, binary, output)?;
     let plain = tree.scratch.join("kontiki");
     fs::rename(tree.root.join(BINARY), &plain)?;
-    match bundle::check_elf(arch.name(), &plain) {
+    match bundle::check_elf(arch, &plain) {
         Err(error) if effort == Effort::Quick => {
             say(&format!("do not publish these files: {error:#}"))
         }
         checked => checked?,
     }
-    let programs = bundle::attach(arch.name(), &plain, &tree.root.join(BINARY))?;
+    let programs = bundle::attach(arch, &plain, &tree.root.join(BINARY))?;
     let copyright = tree.root.join(COPYRIGHT);
     write(&copyright, &(fs::read_to_string(&copyright)? + &licences(&programs)))?;
-    Ok(tree)
+    Ok((tree, programs))
 }
 
 /// Returns the part of a `copyright` file that covers third-party programs.
 fn licences(packages: &[bundle::Package]) -> String {
-    let section = |bundle::Package { name, version, source, licence }: &bundle::Package| {
-        format!("\n--- {name} {version}, whose sources are at {source}\n{licence}\n---\n")
+    let section = |package: &bundle::Package| {
+        let bundle::Record { name, version, .. } = &package.record;
+        let sources = package.address_of_sources();
+        format!(
+            "\n--- {name} {version}, whose sources are at {sources}\n{}\n---\n",
+            package.licence
+        )
     };
     packages.iter().map(section).collect()
-}
-
-/// Writes checksums for the files of both architectures, which are made one after the other.
-fn write_checksums(output: &Path, version: &str) -> Result<()> {
-    let mut names = vec![tarball::SCRIPT.to_owned()];
-    for entry in fs::read_dir(output)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        if name.replace('_', "-").starts_with(&format!("kontiki-{version}-"))
-            && output.join(&name).is_file()
-        {
-            names.push(name);
-        }
-    }
-    names.sort();
-    let sums = capture(Command::new("sha256sum").args(names).current_dir(output))?;
-    write(&output.join("SHA256SUMS"), &sums)
 }
 
 #[cfg(test)]
@@ -187,17 +179,5 @@ mod tests {
         for wrong in ["--arch", "--arch riscv64", "--pgo --binary a", "a"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
-    }
-
-    #[test]
-    fn checksums_cover_all_architectures_of_one_version() {
-        let output = tempfile::tempdir().unwrap();
-        let listed = ["install.sh", "kontiki-1.2.3-linux-arm64.tar.gz", "kontiki_1.2.3_amd64.deb"];
-        for name in listed.iter().chain(&["kontiki_1.2.30_amd64.deb", "SHA256SUMS"]) {
-            fs::write(output.path().join(name), name).unwrap();
-        }
-        write_checksums(output.path(), "1.2.3").unwrap();
-        let sums = fs::read_to_string(output.path().join("SHA256SUMS")).unwrap();
-        assert_eq!(sums.lines().map(|line| &line[66..]).collect::<Vec<_>>(), listed);
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! frames    each file as a frame of Zstandard
-//! index     a line for each: PATH SIZE RPATH-OFFSET|- FRAME-SIZE FRAME-SHA256
-//! trailer   kontiki-programs-1 FRAMES-SIZE INDEX-SIZE INDEX-SHA256, with sizes of 12 digits
+//! index     a line for each: PATH SIZE FRAME-SIZE FRAME-SHA256
+//! trailer   kontiki-programs-2 FRAMES-SIZE INDEX-SIZE INDEX-SHA256, with sizes of 12 digits
 //! ```
 //!
 //! A binary reads only its own payload. The hashes detect corruption, but do not authenticate the
@@ -18,10 +18,8 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use kontiki_base::digest::{Sha256, sha256_hex};
 
-const MAGIC: &str = "kontiki-programs-1 ";
+const MAGIC: &str = "kontiki-programs-2 ";
 const TRAILER_SIZE: u64 = 110;
-/// The number of bytes that a program reserves for its RPATH.
-pub(crate) const RPATH_SIZE: usize = 512;
 const DAMAGED: &str = "the programs in this kontiki are damaged; download and install it again";
 
 pub(crate) struct Payload {
@@ -34,8 +32,6 @@ pub(crate) struct Payload {
 pub(crate) struct Entry {
     pub(crate) path: String,
     pub(crate) size: u64,
-    /// The offset of the RPATH placeholder, which is overwritten with the library directory.
-    pub(crate) rpath_offset: Option<u64>,
     frame_offset: u64,
     frame_size: u64,
     frame_digest: String,
@@ -85,13 +81,12 @@ impl Payload {
 
 impl Entry {
     fn parse(line: &str, frame_offset: u64) -> Option<Entry> {
-        let [path, size, rpath_offset, frame_size, frame_digest] = words(line)?;
+        let [path, size, frame_size, frame_digest] = words(line)?;
         let is_inside =
             Path::new(path).components().all(|part| matches!(part, Component::Normal(_)));
         Some(Entry {
             path: is_inside.then(|| path.to_owned())?,
             size: size.parse().ok()?,
-            rpath_offset: rpath_offset.parse().ok(),
             frame_offset,
             frame_size: frame_size.parse().ok()?,
             frame_digest: frame_digest.to_owned(),
@@ -112,15 +107,14 @@ fn part(mut file: &File, offset: u64, size: u64) -> io::Result<Take<&File>> {
 pub(crate) mod tests {
     use super::*;
 
-    /// Builds a fake binary with `files` as its payload. `@` marks an RPATH placeholder.
+    /// Builds a fake binary with `files` as its payload.
     pub(crate) fn binary(files: &[(&str, &str)]) -> Vec<u8> {
         let mut frames = Vec::new();
         let mut index = String::new();
         for (path, text) in files {
             let frame = zstd::encode_all(text.as_bytes(), 1).unwrap();
-            let rpath = text.find('@').map_or("-".to_owned(), |offset| offset.to_string());
             let digest = sha256_hex(&frame);
-            index += &format!("{path} {} {rpath} {} {digest}\n", text.len(), frame.len());
+            index += &format!("{path} {} {} {digest}\n", text.len(), frame.len());
             frames.extend(frame);
         }
         let digest = sha256_hex(&index);

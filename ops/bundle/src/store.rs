@@ -16,19 +16,16 @@ mod tests;
 use std::{
     fs::{self, File},
     io::{self, ErrorKind},
-    os::unix::fs::{FileExt, OpenOptionsExt, symlink},
+    os::unix::fs::{OpenOptionsExt, symlink},
     path::{Path, PathBuf},
     process::Command,
 };
 
 use anyhow::{Context, Error, Result, ensure};
-use kontiki_base::{
-    digest::sha256_hex,
-    fs::{rename, sync_directory},
-};
+use kontiki_base::fs::{rename, sync_directory};
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
-use crate::payload::{Entry, Payload, RPATH_SIZE};
+use crate::payload::{Entry, Payload};
 
 const CURRENT: &str = "current";
 const PREVIOUS: &str = "previous";
@@ -60,15 +57,17 @@ impl Store {
     }
 
     fn switch_to(&self, payload: &Payload) -> Result<()> {
+        ensure!(
+            !self.directory.as_os_str().as_encoded_bytes().contains(&b':'),
+            "choose a --data-dir without ':', which cannot be part of a PATH"
+        );
         fs::create_dir_all(&self.directory)?;
         ensure!(
             !statvfs(&self.directory)?.f_flag.contains(StatVfsMountFlags::NOEXEC),
             "its file system is mounted with noexec; mount one with exec there, or choose another \
              --data-dir"
         );
-        // The RPATH of the programs is absolute, so a moved directory must be unpacked again.
-        let digest = sha256_hex(format!("{} {}", payload.digest, self.directory.display()));
-        let name = Path::new(&digest[..16]);
+        let name = Path::new(&payload.digest[..16]);
         let version = self.directory.join(name);
         let is_whole = |entry: &Entry| {
             fs::metadata(version.join(&entry.path)).is_ok_and(|file| file.len() == entry.size)
@@ -90,22 +89,12 @@ impl Store {
     }
 
     fn unpack(&self, payload: &Payload, version: &Path) -> Result<()> {
-        // `$ORIGIN` does not work, because runc re-executes itself from a sealed copy with an empty
-        // environment.
-        let rpath = format!("{}/lib\0", version.display());
-        ensure!(
-            rpath.len() <= RPATH_SIZE && !rpath.contains([':', '$', char::REPLACEMENT_CHARACTER]),
-            "choose a --data-dir of at most 480 bytes of UTF-8, without ':' and '$'"
-        );
         let partial = self.directory.join(PARTIAL);
         for entry in node_files(payload) {
             let path = partial.join(&entry.path);
             fs::create_dir_all(path.parent().unwrap_or(&partial))?;
             let mut file = File::options().write(true).create_new(true).mode(0o755).open(path)?;
             payload.extract(entry, &mut file)?;
-            if let Some(offset) = entry.rpath_offset {
-                file.write_all_at(rpath.as_bytes(), offset)?;
-            }
             file.sync_all()?;
         }
         fs::read_dir(&partial)?.try_for_each(|inner| sync_directory(&inner?.path()))?;

@@ -13,7 +13,7 @@ const INSTALLED: &str = "/usr/bin/containerd";
 /// A script that hides the machine's container programs and their libraries from a lab host.
 const HIDE: &str = "for file in /usr/bin/containerd* /usr/bin/ctr /usr/lib/cni/* \
     /usr/sbin/runc /usr/sbin/nft /usr/sbin/mke2fs /usr/sbin/e2fsck /usr/sbin/losetup \
-    /usr/lib/*/libseccomp.so.2 /usr/lib/*/libnftables.so.1 /usr/lib/*/libext2fs.so.2
+    /usr/lib/*/libnftables.so.1 /usr/lib/*/libext2fs.so.2
 do mount --bind /dev/null $file; done";
 /// A script that prints the version of runc on the oldest shim's `PATH`.
 const RUNC_OF_SHIM: &str =

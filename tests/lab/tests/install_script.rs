@@ -125,3 +125,54 @@ fn a_failed_join_is_repeated_and_a_member_is_not_restarted() -> Result<()> {
     machine.shell(&format!("{UNINSTALL} --yes --force; {UNINSTALL}"))?;
     machine.has_only(&before)
 }
+
+/// The script that signs the stand-in's checksums, and makes a script that has the key.
+const SIGN: &str = r#"
+cd /srv
+for name in release other; do
+    openssl genpkey -algorithm EC -pkeyopt group:P-256 -out $name.key
+    openssl pkey -in $name.key -pubout -out $name.pub
+done
+openssl dgst -sha256 -sign release.key -out SHA256SUMS.sig SHA256SUMS
+sed "s|^SIGNER=''|SIGNER=\$(cat /srv/release.pub)|" /mnt/install.sh >signed.sh
+mkdir forged unsigned
+echo another >k/bin/more
+tar -czf forged/k.tar.gz k
+cp SHA256SUMS.sig forged
+(cd forged; sha256sum k.tar.gz >SHA256SUMS)
+cp k.tar.gz SHA256SUMS unsigned
+"#;
+
+#[test]
+fn a_script_with_a_key_takes_only_what_that_key_has_signed() -> Result<()> {
+    let lab = Lab::start(&Options::new(["n1"]))?;
+    let machine = machine(&lab)?;
+    let output = failure(&machine, &format!("{INSTALL} --public-key /srv/calls"))?;
+    assert!(output.contains("needs openssl; install it, or give --sha256"), "{output}");
+    let copy = "cp --parents /usr/bin/openssl /usr/lib/*/libssl.so.3 /usr/lib/*/libcrypto.so.3 $0";
+    machine.host.run(&["sh", "-ec", copy, &machine.root.to_string_lossy()])?;
+    machine.shell(SIGN)?;
+    let before = machine.files()?;
+    let signed = "sh /srv/signed.sh --no-start --from /srv/k.tar.gz";
+    for (arguments, reason) in [
+        ("--from /srv/forged/k.tar.gz", "is not signed by the key in this script"),
+        ("--from /srv/unsigned/k.tar.gz", "put SHA256SUMS.sig next to it"),
+        ("--public-key /srv/other.pub", "is not signed by the key in /srv/other.pub"),
+        ("--public-key /srv/release.key", "has no public key"),
+        ("--public-key /srv/none", "cannot read /srv/none"),
+        ("--public-key /srv/release.pub --sha256 00", "give either"),
+    ] {
+        let output = failure(&machine, &format!("{signed} {arguments}"))?;
+        assert!(output.contains(reason), "{arguments}: {output}");
+    }
+    machine.has_only(&before)?;
+    for (command, is_verified) in [
+        (signed, true),
+        (&format!("{INSTALL} --no-start --public-key /srv/release.pub"), true),
+        (&format!("{INSTALL} --no-start"), false),
+    ] {
+        let output = machine.shell(&format!("{command} 2>&1"))?;
+        assert_eq!(!output.contains("no key vouches"), is_verified, "{output}");
+    }
+    Ok(())
+}

@@ -1,11 +1,18 @@
 //! The licences of the product and of every crate that is linked into it.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, Result};
 use walkdir::WalkDir;
 
-use crate::environment::{Environment, capture};
+use crate::{
+    arch::Arch,
+    environment::{Environment, capture},
+};
 
 /// How names of files with licences begin.
 const LICENCE_FILES: &[&str] = &["licen", "copying", "copyright", "notice", "unlicense"];
@@ -19,28 +26,44 @@ libstdc++: GPL-3.0-or-later WITH GCC-exception-3.1 https://sources.debian.org/sr
 glibc, in the programs of the built-in images: LGPL-2.1-or-later https://sources.debian.org/src/glibc/
 ";
 
+/// A crate of others that the product is compiled from.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Crate {
+    pub(crate) name: String,
+    pub(crate) version: String,
+    /// The licence as its manifest names it.
+    pub(crate) licence: String,
+    repository: String,
+    directory: PathBuf,
+}
+
+pub(crate) fn crates(environment: &Environment, arch: Arch) -> Result<Vec<Crate>> {
+    let tree = ["tree", "--locked", "--package=kontiki-cli", "--edges=normal", "--prefix=none"];
+    let mut tree = environment.cargo(tree);
+    tree.arg(format!("--target={}-unknown-linux-gnu", arch.machine()));
+    let tree = capture(tree.arg("--format={p}|{l}|{r}|"))?;
+    let metadata =
+        capture(&mut environment.cargo(["metadata", "--locked", "--format-version", "1"]))?;
+    let directories: BTreeMap<&str, &str> = directories(&metadata).collect();
+    let mut lines: Vec<&str> = tree.lines().collect();
+    lines.sort_unstable();
+    let mut crates = Vec::from_iter(lines.iter().filter_map(|line| parse(line, &directories)));
+    crates.dedup();
+    Ok(crates)
+}
+
 /// The package's `copyright` file.
-pub(super) fn text(environment: &Environment) -> Result<String> {
+pub(super) fn text(environment: &Environment, arch: Arch) -> Result<String> {
     let own =
         fs::read_to_string(environment.root.join("LICENSE")).context("cannot read LICENSE")?;
     let mut text = format!("Kontiki is licensed under Apache-2.0:\n\n{own}\nIt contains:\n");
     text.push_str(TOOLCHAIN);
-    let tree = ["tree", "--locked", "--package=kontiki-cli", "--edges=normal", "--prefix=none"];
-    let tree = capture(environment.cargo(tree).arg("--format={p}|{l}|{r}"))?;
-    let metadata =
-        capture(&mut environment.cargo(["metadata", "--locked", "--format-version", "1"]))?;
-    let directories: BTreeMap<&str, &str> = directories(&metadata).collect();
-    let mut crates: Vec<&str> = tree.lines().collect();
-    crates.sort_unstable();
-    crates.dedup();
     // Most crates bring the same few texts.
     let mut texts: BTreeMap<String, String> = BTreeMap::new();
-    for line in crates {
-        let Some((package, directory)) = linked_crate(line, &directories) else { continue };
-        let mut fields = line.split('|').skip(1);
-        let (licence, source) = (fields.next().unwrap_or(""), fields.next().unwrap_or(""));
-        text.push_str(&format!("\n{package}: {licence} {source}\n"));
-        for (name, licence) in licences(Path::new(directory))? {
+    for Crate { name, version, licence, repository, directory } in crates(environment, arch)? {
+        let package = format!("{name}-{version}");
+        text.push_str(&format!("\n{package}: {licence} {repository}\n"));
+        for (name, licence) in licences(&directory)? {
             let title = format!("{package}/{name}");
             match texts.get(&licence) {
                 Some(first) => text.push_str(&format!("  {name} is the same as {first}\n")),
@@ -62,16 +85,15 @@ fn directories(metadata: &str) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// Returns `NAME-VERSION` and the directory of a crate in a line of `cargo tree`, or `None` for a
-/// workspace crate.
-fn linked_crate<'a>(
-    line: &str,
-    directories: &BTreeMap<&str, &'a str>,
-) -> Option<(String, &'a str)> {
-    let mut words = line.split('|').next()?.split_whitespace();
-    let package = format!("{}-{}", words.next()?, words.next()?.strip_prefix('v')?);
-    let directory = directories.get(package.as_str())?;
-    Some((package, directory))
+/// Reads a line of `cargo tree`. Returns `None` for a workspace crate.
+fn parse(line: &str, directories: &BTreeMap<&str, &str>) -> Option<Crate> {
+    let mut fields = line.split('|');
+    let mut words = fields.next()?.split_whitespace();
+    let name = words.next()?.to_owned();
+    let version = words.next()?.strip_prefix('v')?.to_owned();
+    let directory = directories.get(format!("{name}-{version}").as_str())?.into();
+    let licence = fields.next()?.to_owned();
+    Some(Crate { name, version, licence, repository: fields.next()?.to_owned(), directory })
 }
 
 /// Returns the licences in a crate's directory and in the directories of its vendored code.
@@ -99,8 +121,12 @@ mod tests {
         let metadata =
             r#"{"manifest_path":"/r/tar-0.4.46/Cargo.toml"},{"manifest_path":"/c/api/Cargo.toml"}"#;
         let directories: BTreeMap<&str, &str> = directories(metadata).collect();
-        let found = linked_crate("tar v0.4.46|MIT|https://tar", &directories);
-        assert_eq!(found, Some(("tar-0.4.46".to_owned(), "/r/tar-0.4.46")));
-        assert_eq!(linked_crate("kontiki-api v0.1.0 (/c/api)||", &directories), None);
+        let found = parse("tar v0.4.46|MIT|https://tar| (*)", &directories).unwrap();
+        assert_eq!(
+            [&found.version, &found.licence, &found.repository],
+            ["0.4.46", "MIT", "https://tar"]
+        );
+        assert_eq!(found.directory, Path::new("/r/tar-0.4.46"));
+        assert_eq!(parse("kontiki-api v0.1.0 (/c/api)|||", &directories), None);
     }
 }

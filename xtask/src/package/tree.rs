@@ -36,6 +36,8 @@ const AGENT_UNIT: &[(&str, &str)] = &[
 pub(crate) struct Tree {
     pub(crate) arch: Arch,
     pub(crate) version: String,
+    /// The time of all files, in seconds since 1970. It is that of the commit, so that builds are equal.
+    pub(crate) time: u64,
     pub(crate) root: PathBuf,
     /// A directory for other temporary files.
     pub(crate) scratch: PathBuf,
@@ -53,7 +55,8 @@ impl Tree {
             .with_context(|| format!("cannot find the binary {}", binary.display()))?;
         let version = version(&capture(arch.command(&binary).args(["version", "--client"]))?)?;
         let scratch = std::path::absolute(parent)?.join(format!(".scratch-{}", process::id()));
-        let tree = Tree { arch, version, root: scratch.join("tree"), scratch };
+        let time = commit_time(environment)?;
+        let tree = Tree { arch, version, time, root: scratch.join("tree"), scratch };
         fs::create_dir_all(tree.root.join("usr/bin"))
             .with_context(|| format!("cannot write to {}", parent.display()))?;
         // Function names are kept for readable backtraces. Compiler-generated labels are stripped,
@@ -92,7 +95,7 @@ impl Tree {
         let proto = fs::read_to_string(environment.root.join("apiserver/grpc/proto").join(PROTO))
             .with_context(|| format!("cannot read apiserver/grpc/proto/{PROTO}"))?;
         write(&root.join("usr/include").join(PROTO), &proto)?;
-        write(&root.join(COPYRIGHT), &copyright::text(environment)?)
+        write(&root.join(COPYRIGHT), &copyright::text(environment, self.arch)?)
     }
 
     /// Copies one of the tree's directories with hard links. Files in the copy may be added and
@@ -134,6 +137,15 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
     fs::create_dir_all(directory)
         .and_then(|()| fs::write(path, text))
         .with_context(|| format!("cannot write {}", path.display()))
+}
+
+fn commit_time(environment: &Environment) -> Result<u64> {
+    let mut git = Command::new("git");
+    git.args(["log", "-1", "--no-show-signature", "--format=%ct"]).current_dir(&environment.root);
+    let text = std::env::var("SOURCE_DATE_EPOCH").or_else(|_| capture(&mut git));
+    let text =
+        text.context("outside of a clone, set SOURCE_DATE_EPOCH to the time of the commit")?;
+    text.trim().parse().with_context(|| format!("SOURCE_DATE_EPOCH is {text:?}; it takes seconds"))
 }
 
 /// Returns the version in what `kontiki version --client` prints.

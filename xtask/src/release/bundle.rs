@@ -1,10 +1,12 @@
-//! Appends the programs that a node runs to a `kontiki` binary, from Debian's current packages.
-//! `ops/bundle` unpacks them.
+//! Appends the programs that a node runs to a `kontiki` binary, from the Debian packages that the
+//! [`lock`] file pins. No file of a package is changed. `ops/bundle` unpacks them.
 
 mod debian;
 mod elf;
 mod licences;
+pub(crate) mod lock;
 mod payload;
+mod runc;
 
 use std::{
     fs,
@@ -12,71 +14,70 @@ use std::{
     process::Command,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 
-use self::debian::{Cache, Suite};
+pub(crate) use self::{debian::Record, licences::Package};
+use self::{elf::LinkRequirements, lock::Archive};
 use crate::{
-    environment::{Environment, capture, say},
+    arch::Arch,
+    environment::{self, Environment, capture, say},
     packages,
 };
 
 const TOOLS: &[packages::Package] = &[
     ("binutils", "checking what the bundled programs need"),
-    ("debian-archive-keyring", "the signatures of the bundled packages"),
-    ("patchelf", "the path of the bundled libraries"),
     ("zstd", "compressing the bundled programs"),
 ];
 
+const STABLE: &str = "trixie";
+/// Debian's next release follows upstream, whereas [`STABLE`] has a containerd and a runc that
+/// upstream no longer maintains.
+const TESTING: &str = "forky";
+const RUNC: &str = "bin/runc";
+const LOADER: &str = "lib/ld.so";
+/// The script that stands for each of the `tools` in `fallback`.
+const LAUNCHER: &str = "xtask/packaging/launcher.sh";
+
 /// The packages to take from each Debian suite, with the payload paths of their files. Each file is
-/// found in its package by name.
-///
-/// Programs that are exposed to containers come from Debian's next release, which follows upstream.
-/// `nft` 1.0.6 of bookworm crashes on a host where a later version has created a set. The rest is
-/// from bookworm, because later builds use functions that glibc 2.34 lacks.
+/// found in its package by name. The `tools` run with the libraries in `lib`, and all other programs
+/// with the host's glibc alone.
 #[rustfmt::skip]
 const CONTENTS: &[(&str, &[(&str, &str)])] = &[
-    ("forky", &[
+    (TESTING, &[
         ("containerd",    "bin/containerd bin/containerd-shim-runc-v2 bin/ctr"),
         ("containernetworking-plugins", "cni/bridge cni/host-local cni/loopback cni/portmap cni/ptp"),
         ("kubectl",       "client/kubectl"),
-        ("libseccomp2",   "lib/libseccomp.so.2"),
-        ("runc",          "bin/runc"),
     ]),
-    ("trixie", &[
+    (STABLE, &[
+        ("drbd-utils",    "tools/drbdmeta"),
+        ("e2fsprogs",     "tools/e2fsck tools/mkfs.ext4 tools/resize2fs"),
+        ("libblkid1",     "lib/libblkid.so.1"),
+        ("libbsd0",       "lib/libbsd.so.0"),
+        ("libc6",         "lib/ld.so lib/libc.so.6"),
+        ("libcom-err2",   "lib/libcom_err.so.2"),
+        ("libedit2",      "lib/libedit.so.2"),
+        ("libext2fs2t64", "lib/libe2p.so.2 lib/libext2fs.so.2"),
         ("libgmp10",      "lib/libgmp.so.10"),
         ("libjansson4",   "lib/libjansson.so.4"),
+        ("libmd0",        "lib/libmd.so.0"),
         ("libmnl0",       "lib/libmnl.so.0"),
         ("libnftables1",  "lib/libnftables.so.1"),
         ("libnftnl11",    "lib/libnftnl.so.11"),
-        ("libxtables12",  "lib/libxtables.so.12"),
-        ("nftables",      "fallback/nft"),
-    ]),
-    ("bookworm", &[
-        ("drbd-utils",    "fallback/drbdmeta"),
-        ("e2fsprogs",     "fallback/e2fsck fallback/mkfs.ext4 fallback/resize2fs"),
-        ("libblkid1",     "lib/libblkid.so.1"),
-        ("libbsd0",       "lib/libbsd.so.0"),
-        ("libcom-err2",   "lib/libcom_err.so.2"),
-        ("libedit2",      "lib/libedit.so.2"),
-        ("libext2fs2",    "lib/libe2p.so.2 lib/libext2fs.so.2"),
-        ("libmd0",        "lib/libmd.so.0"),
         ("libsmartcols1", "lib/libsmartcols.so.1"),
         ("libtinfo6",     "lib/libtinfo.so.6"),
         ("libuuid1",      "lib/libuuid.so.1"),
-        ("mount",         "fallback/losetup"),
-        ("util-linux",    "fallback/blkid"),
+        ("libxtables12",  "lib/libxtables.so.12"),
+        ("mount",         "tools/losetup"),
+        ("nftables",      "tools/nft"),
+        ("util-linux",    "tools/blkid"),
     ]),
 ];
 
-/// A package from which a release takes files.
-#[derive(Clone, Debug)]
-pub(crate) struct Package {
-    pub(crate) name: String,
-    pub(crate) version: String,
-    /// The URL of the package's sources.
-    pub(crate) source: String,
-    /// The licences of the package and of the code that is compiled into it.
-    pub(crate) licence: String,
+/// The programs and libraries of one architecture.
+struct Programs {
+    /// The path in the payload, and the file.
+    files: Vec<(&'static str, PathBuf)>,
+    packages: Vec<Package>,
 }
 
 /// `cargo xtask bundle BINARY OUTPUT [NAME=FILE]...`
@@ -85,113 +86,94 @@ pub(crate) fn run(_environment: &Environment, arguments: &[String]) -> Result<()
     let [binary, output, own @ ..] = arguments else { bail!(USAGE) };
     let own: Option<Vec<_>> = own.iter().map(|word| word.split_once('=')).collect();
     let binary = Path::new(binary);
-    let own = own.context(USAGE)?;
-    let arch = elf::LinkRequirements::read(binary)?.arch;
-    for package in attach_with(&arch, binary, Path::new(output), &own)? {
-        say(&format!("{} {}", package.name, package.version));
+    let arch = Arch::parse(&LinkRequirements::read(binary)?.arch)?;
+    let replacements = own.context(USAGE)?;
+    let archive = Archive::pinned()?;
+    let mut programs = gather(&archive, arch)?;
+    for (name, replacement) in replacements {
+        let found = programs.files.iter_mut().find(|(path, _)| file_name(path) == name);
+        found.with_context(|| format!("{name} is no bundled program"))?.1 = replacement.into();
+    }
+    append(&archive, &programs, binary, Path::new(output))?;
+    for Package { record, .. } in programs.packages {
+        say(&format!("{} {}", record.name, record.version));
     }
     Ok(())
 }
 
 /// Writes `binary` to `output` with the programs for `arch` appended. The output must not be
 /// stripped afterwards.
-pub(crate) fn attach(arch: &str, binary: &Path, output: &Path) -> Result<Vec<Package>> {
-    attach_with(arch, binary, output, &[])
+pub(crate) fn attach(arch: Arch, binary: &Path, output: &Path) -> Result<Vec<Package>> {
+    let archive = Archive::pinned()?;
+    let programs = gather(&archive, arch)?;
+    append(&archive, &programs, binary, output)?;
+    Ok(programs.packages)
 }
 
 /// Fails unless a file runs on every system of this architecture with glibc 2.34.
-pub(crate) fn check_elf(arch: &str, file: &Path) -> Result<()> {
+pub(crate) fn check_elf(arch: Arch, file: &Path) -> Result<()> {
     // glibc loads libgcc_s itself, so every glibc package already depends on it.
-    let checked = elf::LinkRequirements::read(file)?.check(arch, &["libgcc_s.so.1"]);
+    let checked = LinkRequirements::read(file)?.check_on_hosts(arch, &["libgcc_s.so.1"]);
     checked.with_context(|| file.display().to_string())
 }
 
-/// Unpacks these packages into `root`, without their dependencies and scripts.
-pub(crate) fn unpack_debian(
-    arch: &str,
-    suite: &str,
-    packages: &[&str],
-    root: &Path,
-) -> Result<Vec<Package>> {
-    let cache = Cache::lock()?;
-    let suite = Suite::update(&cache, suite, arch)?;
-    fs::create_dir_all(root)?;
-    let unpack = |record| {
-        capture(Command::new("dpkg-deb").arg("--extract").arg(cache.deb(record)).arg(root))?;
-        licences::describe(&cache, &suite, record)
-    };
-    suite.download(&cache, packages)?.into_iter().map(unpack).collect()
+/// Unpacks packages of Debian's stable release into `root`, without their dependencies and scripts.
+pub(crate) fn unpack_debian(arch: Arch, names: &[&str], root: &Path) -> Result<Vec<Package>> {
+    let archive = Archive::pinned()?;
+    let packages = describe(&archive, arch, names)?;
+    packages.iter().try_for_each(|package| archive.cache.unpack(&package.record, root))?;
+    Ok(packages)
 }
 
-/// Like [`attach`], but `own` maps program names to files that replace Debian's versions.
-fn attach_with(
-    arch: &str,
-    binary: &Path,
-    output: &Path,
-    own: &[(&str, &str)],
-) -> Result<Vec<Package>> {
-    for (name, _) in own {
-        ensure!(paths().any(|path| file_name(path) == *name), "{name} is no bundled program");
-    }
+fn describe(archive: &Archive, arch: Arch, names: &[&str]) -> Result<Vec<Package>> {
+    let suite = archive.suite(STABLE, arch)?;
+    names.iter().map(|name| licences::describe(&archive.cache, suite, name)).collect()
+}
+
+/// Downloads or compiles all files, and verifies that they will run.
+fn gather(archive: &Archive, arch: Arch) -> Result<Programs> {
     packages::ensure(TOOLS)?;
-    let cache = Cache::lock()?;
-    let mut described = Vec::new();
-    let mut payload = payload::Payload::default();
+    let cache = &archive.cache;
+    let mut files = vec![(RUNC, runc::build(archive, arch)?)];
+    let mut packages = Vec::new();
+    for (suite, name) in runc::inputs() {
+        packages.push(licences::describe(cache, archive.suite(suite, arch)?, name)?);
+    }
     for (suite, rows) in CONTENTS {
-        let suite = Suite::update(&cache, suite, arch)?;
-        let names: Vec<&str> = rows.iter().map(|(name, _)| *name).collect();
-        for (record, (_, paths)) in suite.download(&cache, &names)?.into_iter().zip(*rows) {
-            let root = cache.unpacked(record)?;
-            let mut package = licences::describe(&cache, &suite, record)?;
+        for (name, paths) in *rows {
+            let package = licences::describe(cache, archive.suite(suite, arch)?, name)?;
+            let root = cache.unpacked(&package.record)?;
             for path in paths.split(' ') {
-                let source = match own.iter().find(|(name, _)| *name == file_name(path)) {
-                    Some((_, file)) => PathBuf::from(file),
-                    None => find(&root, file_name(path))?,
-                };
-                let copy = cache.scratch()?.join(file_name(path));
-                fs::copy(&source, &copy).with_context(|| format!("copy {}", source.display()))?;
-                let changes = adapt(arch, path, &copy).context(path)?;
-                package.licence.insert_str(0, &changes);
-                payload.add(&cache, path, &copy)?;
+                let name = if path == LOADER { arch.loader() } else { file_name(path) };
+                files.push((path, find(&root, name)?));
             }
-            described.push(package);
+            packages.push(package);
         }
     }
-    payload.append(binary, output)?;
-    Ok(described)
+    let mut libraries = vec![arch.loader()];
+    libraries.extend(files.iter().filter_map(|(path, _)| path.strip_prefix("lib/")));
+    for (path, file) in &files {
+        let needs = LinkRequirements::read(file)?;
+        let checked = match path.split('/').next() {
+            Some("lib" | "tools") => needs.check_among(arch, &libraries),
+            _ if *path == RUNC => needs.check_among(arch, &[]),
+            _ => needs.check_on_hosts(arch, &[]),
+        };
+        checked.context(*path)?;
+    }
+    Ok(Programs { files, packages })
 }
 
-/// Makes a file run on glibc 2.34 with the bundled libraries, and verifies the result. Returns a
-/// notice of the changes, which some licences ask for.
-fn adapt(arch: &str, path: &str, file: &Path) -> Result<String> {
-    let name = file_name(path);
-    let mut changes = String::new();
-    let mut bytes = fs::read(file)?;
-    if elf::use_functions_before_c23(&mut bytes).context("it is no 64-bit ELF file")? {
-        fs::write(file, bytes)?;
-        changes += &format!("Changed in {name}: it calls strtol and scanf as before C23.\n");
+fn append(archive: &Archive, programs: &Programs, binary: &Path, output: &Path) -> Result<()> {
+    let launcher = environment::root()?.join(LAUNCHER);
+    let mut payload = payload::Payload::default();
+    for (path, file) in &programs.files {
+        payload.add(&archive.cache, path, file)?;
+        if let Some(name) = path.strip_prefix("tools/") {
+            payload.add(&archive.cache, &format!("fallback/{name}"), &launcher)?;
+        }
     }
-    // Only programs get an RPATH. It also applies to the libraries that they load, but does not
-    // leak to child processes.
-    if !path.starts_with("lib/")
-        && elf::LinkRequirements::read(file)?.outside_glibc().next().is_some()
-    {
-        let mut patchelf = Command::new("patchelf");
-        capture(
-            patchelf.args(["--force-rpath", "--set-rpath", &payload::placeholder()]).arg(file),
-        )?;
-        changes += &format!("Changed in {name}: its RPATH names the bundled libraries.\n");
-    }
-    // These programs must not need the bundled libraries: clients run without being unpacked, and
-    // third-party pod networks copy the CNI plugins elsewhere.
-    let stands_alone = path.starts_with("client/") || path.starts_with("cni/");
-    let libraries = paths().filter_map(|path| path.strip_prefix("lib/")).filter(|_| !stands_alone);
-    elf::LinkRequirements::read(file)?.check(arch, &libraries.collect::<Vec<_>>())?;
-    Ok(changes)
-}
-
-fn paths() -> impl Iterator<Item = &'static str> {
-    CONTENTS.iter().flat_map(|(_, rows)| *rows).flat_map(|(_, paths)| paths.split(' '))
+    payload.append(binary, output)
 }
 
 fn file_name(path: &str) -> &str {
@@ -212,7 +194,8 @@ fn find(root: &Path, name: &str) -> Result<PathBuf> {
         .with_context(|| format!("the package in {} has no {name}", root.display()))
 }
 
-pub(super) fn sha256(file: &Path) -> Result<String> {
-    let line = capture(Command::new("sha256sum").stdin(fs::File::open(file)?))?;
+pub(crate) fn sha256(file: &Path) -> Result<String> {
+    let opened = fs::File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let line = capture(Command::new("sha256sum").stdin(opened))?;
     Ok(line.chars().take(64).collect())
 }

@@ -11,7 +11,7 @@ use anyhow::Result;
 use walkdir::WalkDir;
 
 use super::{
-    bundle::{self, sha256},
+    bundle::{self, Package, sha256},
     licences, tarball,
 };
 use crate::{
@@ -22,11 +22,25 @@ use crate::{
     },
 };
 
-const SUITE: &str = "trixie";
 /// The image's packages, including the libraries of `mount`. As process 1, tini reaps containerd's
 /// shims.
-const PACKAGES: &str = "busybox ca-certificates libblkid1 libc6 libgcc-s1 libmount1 libpcre2-8-0 \
-                        libselinux1 libsmartcols1 mount netbase tini";
+pub(super) const PACKAGES: [&str; 13] = [
+    "busybox",
+    "ca-certificates",
+    "libblkid1",
+    "libc6",
+    "libgcc-s1",
+    "libmount1",
+    "libpcre2-8-0",
+    "libselinux1",
+    "libsmartcols1",
+    "mount",
+    "netbase",
+    "tini",
+    LIBSTDCXX,
+];
+/// Only a binary that plain cargo has built needs this.
+const LIBSTDCXX: &str = "libstdc++6";
 /// The BusyBox applets for the entry point, for the node, and for debugging.
 const APPLETS: &str =
     "cat df env grep ip ls mkdir modprobe nsenter ps rm sh sleep tail tar tr wget";
@@ -34,15 +48,16 @@ const UNUSED: [&str; 4] = ["doc", "lintian", "locale", "man"];
 const ENTRYPOINT: &str = "usr/bin/kontiki-entrypoint";
 const MEDIA_TYPE: &str = "application/vnd.oci.image";
 
+/// Returns the image, and the packages of its system.
 pub(super) fn build(
     environment: &Environment,
     tree: &Tree,
     output: &Path,
     effort: Effort,
-) -> Result<PathBuf> {
+) -> Result<(PathBuf, Vec<Package>)> {
     let root = tree.scratch.join("image-root");
     let layout = tree.scratch.join("image");
-    add_system(tree, &root)?;
+    let packages = add_system(tree, &root)?;
     for file in [BINARY, COPYRIGHT] {
         fs::hard_link(tree.root.join(file), root.join(file))?;
     }
@@ -51,23 +66,24 @@ pub(super) fn build(
     }
     write_script(&root.join(ENTRYPOINT), &packaging(environment, "entrypoint.sh")?)?;
     let layer = tree.scratch.join("layer.tar");
-    tarball::pack(&root, &["."], &layer)?;
+    tarball::pack(tree, &root, &["."], &layer)?;
     write_layout(tree, &layout, &layer, effort)?;
     let image = output.join(format!("kontiki-{}-linux-{}.oci.tar", tree.version, tree.arch.name()));
-    tarball::pack(&layout, &["oci-layout", "index.json", "manifest.json", "blobs"], &image)?;
-    Ok(image)
+    tarball::pack(tree, &layout, &["oci-layout", "index.json", "manifest.json", "blobs"], &image)?;
+    Ok((image, packages))
 }
 
-fn add_system(tree: &Tree, root: &Path) -> Result<()> {
+fn add_system(tree: &Tree, root: &Path) -> Result<Vec<Package>> {
     for directory in
         ["etc/kontiki", "root", "run", "tmp", "usr/lib64", "var/lib/kontiki", "var/log"]
     {
         fs::create_dir_all(root.join(directory))?;
     }
     fs::set_permissions(root.join("tmp"), Permissions::from_mode(0o1777))?;
-    let mut names: Vec<&str> = PACKAGES.split(' ').collect();
-    names.extend(tree.needs_libstdcxx()?.then_some("libstdc++6"));
-    let packages = bundle::unpack_debian(tree.arch.name(), SUITE, &names, root)?;
+    let needs_libstdcxx = tree.needs_libstdcxx()?;
+    let mut names = Vec::from(PACKAGES);
+    names.retain(|name| *name != LIBSTDCXX || needs_libstdcxx);
+    let packages = bundle::unpack_debian(tree.arch, &names, root)?;
     let gconv = root.join(format!("usr/lib/{}-linux-gnu/gconv", tree.arch.machine()));
     let unused = UNUSED.map(|name| root.join("usr/share").join(name));
     capture(Command::new("rm").arg("-rf").arg(gconv).args(unused))?;
@@ -91,7 +107,8 @@ fn add_system(tree: &Tree, root: &Path) -> Result<()> {
     for entry in mozilla.min_depth(1).sort_by_file_name() {
         certificates.push_str(&fs::read_to_string(entry?.path())?);
     }
-    write(&root.join("etc/ssl/certs/ca-certificates.crt"), &certificates)
+    write(&root.join("etc/ssl/certs/ca-certificates.crt"), &certificates)?;
+    Ok(packages)
 }
 
 fn write_layout(tree: &Tree, layout: &Path, layer: &Path, effort: Effort) -> Result<()> {

@@ -24,12 +24,15 @@ pub(super) fn build(
     let top = tree.scratch.join("rpm");
     let machine = tree.arch.machine();
     let mut rpmbuild = Command::new("rpmbuild");
+    rpmbuild.env("SOURCE_DATE_EPOCH", tree.time.to_string());
     rpmbuild.args(["-bb", "--nodeps", "--target", &format!("{machine}-linux")]);
     for definition in [
         format!("_topdir {}", top.display()),
         format!("_dbpath {}", top.join("database").display()),
         format!("_binary_payload {}", effort.choose("w0.gzdio", "w6.xzdio")),
         "_buildhost localhost".to_owned(),
+        "use_source_date_epoch_as_buildtime 1".to_owned(),
+        "clamp_mtime_to_source_date_epoch 1".to_owned(),
         format!("kontiki_tree {}", tree.root.display()),
         format!("kontiki_version {}", tree.version),
     ] {

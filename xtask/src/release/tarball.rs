@@ -35,16 +35,17 @@ pub(super) fn build(
     write_script(&output.join(SCRIPT), &script)?;
     capture(Command::new("chmod").args(["--recursive", "go-w"]).arg(&share))?;
     let plain = tree.scratch.join("archive.tar");
-    pack(&tree.scratch, &[&name], &plain)?;
+    pack(tree, &tree.scratch, &[&name], &plain)?;
     let archive = output.join(format!("{name}.tar.gz"));
     fs::rename(compress(&plain, effort)?, &archive)?;
     Ok(archive)
 }
 
 /// Writes a tar file of some entries of a directory. Root owns them, and all users can read them.
-pub(super) fn pack(directory: &Path, entries: &[&str], file: &Path) -> Result<()> {
+pub(super) fn pack(tree: &Tree, directory: &Path, entries: &[&str], file: &Path) -> Result<()> {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
+    tar.args(["--format=gnu", &format!("--mtime=@{}", tree.time)]);
     tar.args(["--mode=a+rX", "--file"]).arg(file);
     capture(tar.arg("--directory").arg(directory).args(entries)).map(drop)
 }

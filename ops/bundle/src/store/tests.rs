@@ -11,13 +11,7 @@ fn install(store: &Store, runc: &str) -> Result<()> {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock();
     let runc = format!("#!/bin/sh\n{runc}");
-    let nft = format!("ELF{}", "@".repeat(RPATH_SIZE));
-    let files = [
-        ("bin/containerd", "#!/bin/sh\n"),
-        ("bin/runc", &runc),
-        ("client/kubectl", ""),
-        ("fallback/nft", &nft),
-    ];
+    let files = [("bin/containerd", "#!/bin/sh\n"), ("bin/runc", &runc), ("client/kubectl", "")];
     store.install(&read(&binary(&files))?.unwrap())
 }
 
@@ -67,16 +61,8 @@ fn the_remains_of_a_crash_and_damaged_files_are_replaced() {
 }
 
 #[test]
-fn programs_name_their_libraries_also_after_a_move() {
+fn a_folder_that_no_search_path_can_name_is_refused() {
     let parent = tempfile::tempdir().unwrap();
-    let [old, new, odd] = ["old", "new", "a:b"].map(|name| parent.path().join(name));
-    install(&Store::new(&old), "").unwrap();
-    fs::rename(old, &new).unwrap();
-    let store = Store::new(&new);
-    install(&store, "").unwrap();
-    let version = store.directory.join(fs::read_link(store.current()).unwrap());
-    let nft = fs::read_to_string(version.join("fallback/nft")).unwrap();
-    assert!(nft.starts_with(&format!("ELF{}/lib\0@", version.display())), "{nft}");
-    let error = format!("{:#}", install(&Store::new(&odd), "").unwrap_err());
-    assert!(error.contains("without ':'"), "{error}");
+    let error = install(&Store::new(&parent.path().join("a:b")), "").unwrap_err();
+    assert!(format!("{error:#}").contains("without ':'"), "{error:#}");
 }

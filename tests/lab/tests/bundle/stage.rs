@@ -37,7 +37,7 @@ impl Stage {
         Ok(path)
     }
 
-    /// Bundles the product with Debian's programs. Each `NAME=PATH` in `own` replaces one of them
+    /// Bundles the product with the pinned programs. Each `NAME=PATH` in `own` replaces one of them
     /// with a file from this machine.
     pub(super) fn bundled(&self, name: &str, own: &[&str]) -> Result<PathBuf> {
         let path = self.stripped(name, &product()?)?;

@@ -1,38 +1,45 @@
 //! The licences of a Debian package, and of the Go modules that are compiled into it.
 
 use std::{
-    collections::BTreeMap,
     fs,
     process::{Command, Stdio},
 };
 
 use anyhow::{Context, Result, ensure};
 
-use super::{
-    Package,
-    debian::{Cache, Record, Source, Suite},
-};
+use super::debian::{Cache, Record, Source, Suite};
 
 /// Debian's notices refer to the texts in this directory.
 const COMMON: &str = "/usr/share/common-licenses";
 
-/// Collects the source address and licences of a downloaded package.
-pub(super) fn describe(cache: &Cache, suite: &Suite, record: &Record) -> Result<Package> {
+/// A package from which a release takes files.
+#[derive(Clone, Debug)]
+pub(crate) struct Package {
+    pub(crate) record: Record,
+    pub(crate) suite: &'static str,
+    /// The licences of the package and of the code that is compiled into it.
+    pub(crate) licence: String,
+}
+
+impl Package {
+    pub(crate) fn address_of_sources(&self) -> String {
+        address(&self.record.source)
+    }
+}
+
+/// Collects the licences of a package.
+pub(super) fn describe(cache: &Cache, suite: &Suite, name: &str) -> Result<Package> {
+    let record = suite.take(name)?;
     let mut licence = notices(cache, record)?;
     // A package has no notices of its own if its documentation directory links to another
     // package's.
     let own = licence.is_empty().then_some(&record.source);
-    let sources: Vec<&Source> = own.into_iter().chain(&record.built_using).collect();
-    let packages = packages_of(suite, &sources);
-    let smallest: Vec<&str> = packages.values().map(|all| all[0].name.as_str()).collect();
-    suite.download(cache, &smallest)?;
-    for source in sources {
+    for source in own.into_iter().chain(&record.built_using) {
         licence += &format!("\n--- {} {}, from {}\n\n", source.0, source.1, address(source));
         // The suite may have dropped the source package since the build. Then only its address is
         // known.
-        for package in packages.get(source.0.as_str()).into_iter().flatten() {
-            suite.download(cache, &[package.name.as_str()])?;
-            let text = notices(cache, package)?;
+        for package in suite.built_from(&source.0) {
+            let text = notices(cache, suite.take(package)?)?;
             if !text.is_empty() {
                 licence += &text;
                 break;
@@ -45,21 +52,7 @@ pub(super) fn describe(cache: &Cache, suite: &Suite, record: &Record) -> Result<
     for path in common {
         licence += &format!("\n--- {}\n\n{}", path.display(), fs::read_to_string(&path)?);
     }
-    let name = record.name.clone();
-    let version = record.version.clone();
-    Ok(Package { name, version, source: address(&record.source), licence })
-}
-
-/// Returns the packages that are built from each source, the smallest first.
-fn packages_of<'a>(suite: &'a Suite, sources: &[&Source]) -> BTreeMap<&'a str, Vec<&'a Record>> {
-    let is_wanted = |record: &&Record| sources.iter().any(|source| source.0 == record.source.0);
-    let mut wanted: Vec<&Record> = suite.records.values().filter(is_wanted).collect();
-    wanted.sort_by_key(|record| record.size);
-    let mut packages: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
-    for record in wanted {
-        packages.entry(&record.source.0).or_default().push(record);
-    }
-    packages
+    Ok(Package { record: record.clone(), suite: suite.name, licence })
 }
 
 /// Returns the URL of a source package in the archive where Debian keeps every version.
@@ -68,9 +61,9 @@ fn address((name, version): &Source) -> String {
     format!("https://snapshot.debian.org/package/{name}/{version}/")
 }
 
-/// Returns the files `copyright` and `NOTICE` of a downloaded package.
+/// Returns the files `copyright` and `NOTICE` of a package.
 fn notices(cache: &Cache, record: &Record) -> Result<String> {
-    let deb = cache.deb(record);
+    let deb = cache.deb(record)?;
     let kept = deb.with_extension("notices");
     if !kept.exists() {
         let mut dpkg = Command::new("dpkg-deb");

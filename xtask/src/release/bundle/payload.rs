@@ -12,18 +12,11 @@ use anyhow::{Context, Result};
 use super::{debian::Cache, sha256};
 use crate::environment::capture;
 
-const MAGIC: &str = "kontiki-programs-1";
+const MAGIC: &str = "kontiki-programs-2";
 const TRAILER_SIZE: usize = 110;
-const RPATH_SIZE: usize = 512;
 /// The zstd level. Compressing takes minutes, but the result is cached for each version of a
 /// program. Higher levels need more memory to unpack.
 const LEVEL: &str = "-19";
-
-/// Returns a padded placeholder RPATH. The real RPATH depends on the node's data directory and
-/// replaces it later.
-pub(super) fn placeholder() -> String {
-    format!("{:/<RPATH_SIZE$}", "/nonexistent/kontiki")
-}
 
 #[derive(Default)]
 pub(super) struct Payload {
@@ -39,14 +32,9 @@ impl Payload {
             capture(Command::new("zstd").args([LEVEL, "--force", "-o"]).arg(&partial).arg(file))?;
             fs::rename(partial, &frame)?;
         }
-        let mut grep = Command::new("grep");
-        grep.args(["--text", "--byte-offset", "--only-matching", "--fixed-strings"]);
-        let found = grep.arg(placeholder()).arg(file).env("LC_ALL", "C").output()?.stdout;
-        let found = String::from_utf8(found)?;
-        let rpath = found.split_once(':').map_or("-", |(offset, _)| offset);
         let size = fs::metadata(file)?.len();
         let bytes = fs::read(&frame)?;
-        self.index += &format!("{path} {size} {rpath} {} {}\n", bytes.len(), sha256(&frame)?);
+        self.index += &format!("{path} {size} {} {}\n", bytes.len(), sha256(&frame)?);
         self.frames.extend_from_slice(&bytes);
         Ok(())
     }
