@@ -1,13 +1,18 @@
 //! All checks that a merge needs, cheapest first; and automatic fixes.
 
+mod chaos;
 mod downloads;
 mod failures;
 mod full;
+mod ledger;
+mod stages;
+mod suites;
 mod timings;
+mod workflows;
 
 use std::{fs, process::Command};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
 use timings::Timings;
 
 use crate::{
@@ -21,22 +26,14 @@ use crate::{
 /// The test report of the `ci` profile in `.config/nextest.toml`, relative to the clone.
 const TEST_REPORT: &str = "target/nextest/ci/junit.xml";
 
-/// `cargo xtask ci [--full [--pgo]] [--skip NEED]`: changes no file of the repository.
+/// `cargo xtask ci [--skip NEED] [--full ...]`: changes no file of the repository.
 pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
     let (skipped, rest) = Skipped::take(arguments)?;
-    let (is_full, pgo) = match rest.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => (false, false),
-        ["--full"] => (true, false),
-        ["--full", "--pgo"] | ["--pgo", "--full"] => (true, true),
-        _ => bail!("usage: cargo xtask ci [--full [--pgo]] [--skip NEED]"),
-    };
-    let mut timings = Timings::default();
-    let mut outcome = for_merge(environment, &skipped, &mut timings);
-    if is_full && outcome.is_ok() {
-        outcome = full::run(environment, &skipped, pgo, &mut timings);
+    if rest.iter().any(|word| word == "--full") {
+        return full::run(environment, &skipped, &rest);
     }
-    say(&format!("\n{timings}"));
-    outcome?;
+    ensure!(rest.is_empty(), full::USAGE);
+    for_merge(environment, &skipped)?;
     match skipped.names().as_str() {
         "" => say("ci: all checks passed"),
         names => say(&format!("ci: the checks that ran passed; skipped as asked: {names}")),
@@ -44,23 +41,26 @@ pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()>
     Ok(())
 }
 
-fn for_merge(environment: &Environment, skipped: &Skipped, timings: &mut Timings) -> Result<()> {
+fn for_merge(environment: &Environment, skipped: &Skipped) -> Result<()> {
+    let mut timings = Timings::default();
+    let outcome = run_steps(environment, skipped, &mut timings);
+    say(&format!("\n{timings}"));
+    outcome
+}
+
+fn run_steps(environment: &Environment, skipped: &Skipped, timings: &mut Timings) -> Result<()> {
     timings.step("format", || run_command(&mut environment.cargo(["fmt", "--all", "--check"])))?;
     timings.step("project rules", || tidy::run(environment, &[]))?;
     timings.step("set-up", || setup::for_tests(environment, skipped))?;
     timings.step("scripts", || lint::run(environment, &[]))?;
+    if !skipped.has(Requirement::Workflows) {
+        timings.step("workflows", || workflows::check(environment))?;
+    }
     if !skipped.has(Requirement::Book) {
         timings.step("manual", || book::run(environment, &[]))?;
     }
     timings.step("licences", || deny::check_manifests(environment))?;
-    timings.step("build with clippy", || {
-        let mut build = testing::build_all(environment);
-        run_command(linting(environment, &mut build).args([
-            "--tests",
-            "--examples",
-            "--keep-going",
-        ]))
-    })?;
+    timings.step("build with clippy", || build_tests(environment))?;
     let report = environment.root.join(TEST_REPORT);
     // A run that ends early must not show the times of the previous run.
     let _ = fs::remove_file(&report);
@@ -69,6 +69,11 @@ fn for_merge(environment: &Environment, skipped: &Skipped, timings: &mut Timings
     timings.read_tests(&report);
     say(&failures::describe(&report));
     outcome
+}
+
+fn build_tests(environment: &Environment) -> Result<()> {
+    let mut build = testing::build_all(environment);
+    run_command(linting(environment, &mut build).args(["--tests", "--examples", "--keep-going"]))
 }
 
 /// Returns the nextest command that runs the tests matching `filter`.

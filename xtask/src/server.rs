@@ -1,4 +1,4 @@
-//! A server without an agent, for load generators.
+//! A server without an agent, for load generators and comparisons.
 
 use std::{
     fs,
@@ -58,7 +58,7 @@ impl Server {
         generator.arg("--kubeconfig").arg(self.kubeconfig()).arg(pid)
     }
 
-    fn kubeconfig(&self) -> PathBuf {
+    pub(crate) fn kubeconfig(&self) -> PathBuf {
         self.directory.join("data/admin.kubeconfig")
     }
 

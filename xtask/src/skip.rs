@@ -12,6 +12,7 @@ pub(crate) enum Requirement {
     Kubectl,
     Python,
     Root,
+    Workflows,
 }
 
 /// Each requirement with its name, and nextest's filter for the tests that have it.
@@ -36,6 +37,7 @@ const REQUIREMENTS: &[(Requirement, &str, &str)] = &[
         "binary(/^(faults|lab|suite|node|kernel)$/) | binary(black_box) & test(demonstration) \
          | test(a_copy_does_not_pass_for_the_attached_image)",
     ),
+    (Requirement::Workflows, "workflows", "none()"),
 ];
 
 /// The requirements that the user has asked to skip.
@@ -82,6 +84,12 @@ impl Skipped {
     /// Returns the names of the skipped requirements, separated by commas.
     pub(crate) fn names(&self) -> String {
         self.rows().map(|(_, name, _)| *name).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns the names of the skipped requirements that leave tests or steps of a merge out.
+    pub(crate) fn of_tests(&self) -> Vec<&str> {
+        let rows = self.rows().filter(|(need, ..)| *need != Requirement::Advisories);
+        rows.map(|(_, name, _)| *name).collect()
     }
 
     /// Returns a nextest filter for the tests in `chosen` that are not skipped.

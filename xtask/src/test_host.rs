@@ -14,7 +14,7 @@ use crate::{
     release, setup,
 };
 
-const PROGRAM: &str = "kontiki-test-host";
+pub(crate) const PROGRAM: &str = "kontiki-test-host";
 const PACKAGES: &[Package] = &[
     ("busybox-static", "the web server that guests download from"),
     ("curl", "a client of the guests"),

@@ -1,68 +1,120 @@
-//! Builds the release files and tests installing them.
+//! The stages of `ci --full` that build the files of a release, and that install them.
 
-use std::path::Path;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Result, ensure};
 
-use super::{tests, timings::Timings};
+use super::{chaos, full::Run};
 use crate::{
     arch::{Arch, EMULATOR},
     build,
-    environment::{Environment, run as run_command},
+    environment::{capture, run as run_command},
     package::{Effort, tree::write_script},
-    release,
-    skip::Skipped,
+    pgo, release, setup, test_host,
 };
 
 const ARCHIVE_BYTES_MAX: u64 = 130_000_000;
+const DOWNLOADS: &str = "downloads";
+/// The binary as it was compiled, without its programs.
+const COMPILED: &str = "compiled";
 const INSTALLATIONS: &str = "binary(lab) & test(/^release::/)";
-const BUNDLES: &str = "binary(lab) & test(/^bundle::/)";
+/// The tests that take the binary or the package of release 0.2.0, if there is one.
+const FROM_HOST_PROGRAMS: &str =
+    "binary(lab) & test(/^(bundle::a_node_keeps|release::a_package_without_programs)/)";
 /// The black-box tests of the API that do not put a server under load.
 const API: &str = "binary(black_box) & test(/^(grpc|product::(controllers|custom_scale|informers|\
                    one_server|operator|own_routes|python|three_servers|verbs|volumes))::/)";
 
-pub(super) fn run(
-    environment: &Environment,
-    skipped: &Skipped,
-    product: &Path,
-    timings: &mut Timings,
-) -> Result<()> {
-    let output = release::default_output(environment);
-    let make = |arch, binary: &Path| -> Result<()> {
-        let archive = release::make(environment, arch, binary, &output, Effort::Best)?;
-        let bytes = archive.metadata()?.len();
-        ensure!(
-            bytes < ARCHIVE_BYTES_MAX,
-            "{} has {bytes} bytes, and {ARCHIVE_BYTES_MAX} are allowed; optimise more crates for \
-             size in Cargo.toml's profile.release.package",
-            archive.display()
-        );
-        Ok(())
-    };
-    timings.step("release files", || make(Arch::HOST, product))?;
-    timings.step("installations", || {
-        let mut tests = tests(environment, skipped, INSTALLATIONS);
-        // The tests run serially and uncaptured, so that the time to the first pod, which they
-        // print, is visible.
-        tests.args(["--ignore-default-filter", "--no-capture"]);
-        run_command(tests.env("KONTIKI_RELEASE", &output))
-    })?;
-    timings.step("bundled programs", || {
-        let mut tests = tests(environment, skipped, BUNDLES);
-        run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", product))
-    })?;
+/// Returns the binary from the archive, with its bundled programs.
+pub(super) fn product(run: &Run<'_>) -> PathBuf {
+    unpacked(run, Arch::HOST).join("bin/kontiki")
+}
+
+fn unpacked(run: &Run<'_>, arch: Arch) -> PathBuf {
+    run.built(arch.name())
+}
+
+pub(super) fn build(run: &Run<'_>) -> Result<()> {
+    setup::for_builds(run.environment, &[])?;
+    let build = if run.is_profile_guided() { pgo::build } else { build::release };
+    let binary = build(run.environment)?;
+    fs::create_dir_all(run.built(""))?;
+    fs::copy(binary, run.built(COMPILED))?;
+    Ok(())
+}
+
+pub(super) fn files(run: &Run<'_>) -> Result<()> {
+    make(run, Arch::HOST, &run.built(COMPILED))
+}
+
+pub(super) fn arm64_files(run: &Run<'_>) -> Result<()> {
+    // On arm64, the files that the other stages test must not be replaced.
     if !Arch::Arm64.is_foreign() {
         return Ok(());
     }
-    let binary = timings.step("arm64 build", || build::release_for(environment, Arch::Arm64))?;
-    timings.step("arm64 release files", || make(Arch::Arm64, &binary))?;
-    timings.step("arm64 API tests", || {
+    setup::for_builds(run.environment, &[])?;
+    make(run, Arch::Arm64, &build::release_for(run.environment, Arch::Arm64)?)
+}
+
+/// Writes the files of one architecture, and unpacks their archive.
+fn make(run: &Run<'_>, arch: Arch, binary: &Path) -> Result<()> {
+    let archive =
+        release::make(run.environment, arch, binary, &run.built(DOWNLOADS), Effort::Best)?;
+    let bytes = archive.metadata()?.len();
+    ensure!(
+        bytes < ARCHIVE_BYTES_MAX,
+        "{} has {bytes} bytes, and {ARCHIVE_BYTES_MAX} are allowed; optimise more crates for size \
+         in Cargo.toml's profile.release.package",
+        archive.display()
+    );
+    let directory = unpacked(run, arch);
+    fs::create_dir_all(&directory)?;
+    let mut tar = Command::new("tar");
+    tar.args(["--extract", "--strip-components=1", "--file"]).arg(archive);
+    capture(tar.current_dir(directory)).map(drop)
+}
+
+pub(super) fn installations(run: &Run<'_>) -> Result<()> {
+    run_command(&mut installing(run, INSTALLATIONS)?)
+}
+
+pub(super) fn from_release_0_2(run: &Run<'_>) -> Result<()> {
+    let mut tests = installing(run, FROM_HOST_PROGRAMS)?;
+    tests.env("KONTIKI_OLD_BIN", run.given("0.2.0/kontiki")?);
+    run_command(tests.env("KONTIKI_OLD_DEB", run.given("0.2.0/kontiki.deb")?))?;
+    chaos::upgrades(run, "0.2.0/kontiki", &["rolling-upgrade", "mixed-releases"])
+}
+
+pub(super) fn from_release_0_3(run: &Run<'_>) -> Result<()> {
+    chaos::upgrades(run, "0.3.0/kontiki", &["rolling-upgrade", "mixed-faults", "mixed-rollouts"])
+}
+
+/// The tests run serially and uncaptured, so that the time to the first pod, which they print, is
+/// visible.
+fn installing(run: &Run<'_>, filter: &str) -> Result<Command> {
+    let mut tests = run.tests(filter)?;
+    tests.args(["--ignore-default-filter", "--no-capture"]);
+    tests.env("KONTIKI_RELEASE", run.built(DOWNLOADS));
+    Ok(tests)
+}
+
+pub(super) fn virtual_machines(run: &Run<'_>) -> Result<()> {
+    run.test_program(test_host::PROGRAM)?;
+    run_command(test_host::command(run.environment)?.arg("--release").arg(run.built(DOWNLOADS)))
+}
+
+pub(super) fn arm64_api(run: &Run<'_>) -> Result<()> {
+    let mut binary = unpacked(run, Arch::Arm64).join("bin/kontiki");
+    if Arch::Arm64.is_foreign() {
         // A wrapper script is used, because registering QEMU with `binfmt_misc` would affect the
         // whole machine.
-        let wrapper = binary.with_file_name("emulated").join("kontiki");
         let command = format!("{} '{}'", EMULATOR.join(" "), binary.display());
-        write_script(&wrapper, &format!("#!/bin/sh\nexec {command} \"$@\"\n"))?;
-        let mut tests = tests(environment, skipped, API);
-        run_command(tests.arg("--test-threads=1").env("KONTIKI_BIN", wrapper))
-    })
+        binary = run.built("emulated/kontiki");
+        write_script(&binary, &format!("#!/bin/sh\nexec {command} \"$@\"\n"))?;
+    }
+    run_command(run.tests(API)?.arg("--test-threads=1").env("KONTIKI_BIN", binary))
 }

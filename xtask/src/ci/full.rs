@@ -1,202 +1,320 @@
-//! The additional checks of `ci --full`: the slow checks, and all black-box tests against the
-//! release binary.
+//! `ci --full`: runs the [`stages`](super::stages) that have not passed yet, and prints a table of all.
 
 use std::{
-    fs,
-    path::Path,
-    process::{Command, Stdio},
-    time::SystemTime,
+    io::Write,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Instant,
 };
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{downloads, linting, tests, timings::Timings};
+use super::{
+    ledger::{Ledger, Outcome},
+    stages::STAGES,
+};
 use crate::{
-    build::{self, Profile},
-    deny,
-    environment::{Environment, run as run_command, say},
-    fuzz, pgo, release, s3_servers,
+    environment::{Environment, capture, say},
     skip::{Requirement, Skipped},
-    test_host,
 };
 
-/// The tests that start `kontiki`, without those that need its failpoints.
-const BLACK_BOX: &str =
-    "binary(/^(black_box|faults|lab|suite)$/) - test(deliberate_bug) - test(/^loops::/)";
-const OTHER_S3_SERVERS: &str = "binary(black_box) & test(/^backups::s3::servers::(minio|rclone)/)";
-const REGRESSIONS: &str = "chaos/suite/regressions";
-const FUZZ_SECONDS: u64 = 10;
-/// Deliberate bugs, each with its scenario and with words of the violation that it has to cause.
-const MUTATIONS: [[&str; 3]; 7] = [
-    ["blame-leader", "partial-paused-worker", "which had no fault"],
-    ["ignore-heartbeats", "partial-paused-worker", "or the pool failed for"],
-    ["keep-stale-address", "partial-stale-worker", "held an address of the pool"],
-    ["keep-taint", "partial-stale-worker", "has the taint not-ready"],
-    ["lose-log-tail", "partial-all-off", "linearizability, at"],
-    ["pass-health-check", "partial-stale-worker", "passed the health check"],
-    ["skip-taint", "partial-stale-worker", "got the new pod"],
-];
-/// A run can miss a bug that depends on a race.
-const MUTATION_SEEDS: u32 = 3;
+pub(super) const USAGE: &str = "usage: cargo xtask ci [--skip NEED] [--full [--pgo] [--given DIR] [--again | --table] [STAGE...]]";
 
-/// Runs the release checks. They reuse the test binaries, chaos suite and load generators that the
-/// merge checks have built.
+pub(super) struct Stage {
+    pub(super) name: &'static str,
+    /// The stage whose files this one uses.
+    pub(super) after: Option<&'static str>,
+    /// What has to be in the folder of `--given`.
+    pub(super) given: &'static [&'static str],
+    /// Skipping this leaves the whole stage out.
+    pub(super) needs: Option<Requirement>,
+    pub(super) reads_documents: bool,
+    pub(super) run: fn(&Run<'_>) -> Result<()>,
+}
+
+impl Stage {
+    pub(super) const fn new(name: &'static str, run: fn(&Run<'_>) -> Result<()>) -> Stage {
+        Stage { name, after: None, given: &[], needs: None, reads_documents: false, run }
+    }
+
+    pub(super) const fn after(self, earlier: &'static str) -> Stage {
+        Stage { after: Some(earlier), ..self }
+    }
+
+    pub(super) const fn given(self, given: &'static [&'static str]) -> Stage {
+        Stage { given, ..self }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Options {
+    pgo: bool,
+    given: Option<PathBuf>,
+    again: bool,
+    only_table: bool,
+    chosen: Vec<String>,
+}
+
+impl Options {
+    fn parse(arguments: &[String], stages: &[Stage]) -> Result<Options> {
+        let mut options = Options::default();
+        let mut words = arguments.iter();
+        while let Some(word) = words.next() {
+            match word.as_str() {
+                "--full" => {}
+                "--pgo" => options.pgo = true,
+                "--again" => options.again = true,
+                "--table" => options.only_table = true,
+                "--given" => {
+                    let folder = Path::new(words.next().context(USAGE)?);
+                    ensure!(folder.is_dir(), "--given {} is no folder", folder.display());
+                    options.given = Some(folder.canonicalize()?);
+                }
+                flag if flag.starts_with('-') => bail!(USAGE),
+                name if stages.iter().any(|stage| stage.name == name) => {
+                    options.chosen.push(word.clone());
+                }
+                name => {
+                    bail!("there is no stage {name:?}; `cargo xtask ci --full --table` lists them")
+                }
+            }
+        }
+        ensure!(!(options.again && options.only_table), USAGE);
+        Ok(options)
+    }
+
+    fn wants(&self, stage: &Stage) -> bool {
+        self.chosen.is_empty() || self.chosen.iter().any(|name| name == stage.name)
+    }
+}
+
+/// What all stages of one call share.
+pub(super) struct Run<'a> {
+    pub(super) environment: &'a Environment,
+    pub(super) skipped: &'a Skipped,
+    options: Options,
+    stages: &'a [Stage],
+    ledger: Ledger,
+}
+
+enum State {
+    LeftOut(String),
+    Open,
+    Ended(Outcome),
+}
+
 pub(super) fn run(
     environment: &Environment,
     skipped: &Skipped,
-    pgo: bool,
-    timings: &mut Timings,
+    arguments: &[String],
 ) -> Result<()> {
     ensure!(
         !skipped.has(Requirement::Root),
         "--full runs clusters, which needs root; drop `--skip root`"
     );
-    if !skipped.has(Requirement::Advisories) {
-        timings.step("advisories", || deny::check_advisories(environment))?;
+    let run = Run::new(environment, skipped, STAGES, arguments)?;
+    if !run.options.only_table {
+        run.go_on()?;
     }
-    timings.step("rustdoc", || rustdoc(environment))?;
-    timings.step("fuzzing", || {
-        let seed = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis() * 1_000;
-        let mut fuzz = fuzz::command(environment, "", FUZZ_SECONDS, u64::try_from(seed)?);
-        run_command(linting(environment, &mut fuzz))
-    })?;
-    let build = if pgo { pgo::build } else { build::release };
-    let product = timings.step("optimised build", || build(environment))?;
-    timings.step("black-box tests", || {
-        run_command(tests(environment, skipped, BLACK_BOX).env("KONTIKI_BIN", &product))
-    })?;
-    downloads::run(environment, skipped, &product, timings)?;
-    timings.step("replaced components", || replacements(environment, skipped, &product))?;
-    if !skipped.has(Requirement::Python) {
-        timings.step("S3 servers", || other_s3_servers(environment, skipped, &product))?;
+    write!(std::io::stdout(), "\n{}\n{}", run.title()?, run.table()?)?;
+    run.conclude()
+}
+
+impl<'a> Run<'a> {
+    fn new(
+        environment: &'a Environment,
+        skipped: &'a Skipped,
+        stages: &'a [Stage],
+        arguments: &[String],
+    ) -> Result<Run<'a>> {
+        let options = Options::parse(arguments, stages)?;
+        Ok(Run { environment, skipped, options, stages, ledger: Ledger::open(environment)? })
     }
-    timings.step("certificates by ACME", || {
-        let mut tests = tests(environment, skipped, "binary(lab) & test(/^acme::/)");
-        run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", &product))
-    })?;
-    let bench = || Command::new(Profile::Dev.binary(environment, "kontiki-bench"));
-    timings.step("times to recover", || {
-        run_command(bench().args(["store", "failover", "--check", "--kontiki"]).arg(&product))?;
-        run_command(bench().args(["addresses", "--kontiki"]).arg(&product))
-    })?;
-    timings
-        .step("slow clients", || run_command(bench().args(["crowd", "--kontiki"]).arg(&product)))?;
-    timings.step("data of volumes", || {
-        volume_data(environment, skipped, &product)?;
-        run_command(bench().args(["volumes", "--kontiki"]).arg(&product))
-    })?;
-    timings.step("chaos scenarios", || {
-        // Scenarios mostly wait, so running them serially would take three times as long.
-        run_command(chaos(environment, &product).args(["--all", "--jobs=3", "--load=30"]))?;
-        if let Some(old) = std::env::var_os("KONTIKI_OLD_BIN") {
-            let mixed = ["mixed-releases", "--upgrade-from"];
-            run_command(chaos(environment, &product).args(mixed).arg(old))?;
+
+    pub(super) fn is_profile_guided(&self) -> bool {
+        self.options.pgo
+    }
+
+    /// Returns the path of something that a stage builds for later ones.
+    pub(super) fn built(&self, name: &str) -> PathBuf {
+        self.ledger.directory().join(if self.options.pgo { "pgo" } else { "plain" }).join(name)
+    }
+
+    pub(super) fn given(&self, name: &str) -> Result<PathBuf> {
+        let path =
+            self.options.given.as_ref().and_then(|given| given.join(name).canonicalize().ok());
+        path.with_context(|| format!("--given has no {name}"))
+    }
+
+    /// A failure does not end the run, so that one night shows all of them.
+    fn go_on(&self) -> Result<()> {
+        let mut tried = Vec::new();
+        let mut wanted = self.stages.iter().filter(|stage| self.options.wants(stage));
+        wanted.try_for_each(|stage| self.reach(stage, &mut tried).map(drop))
+    }
+
+    /// Runs a stage if that is due, after the one that it depends on. Returns whether it has passed.
+    fn reach(&self, stage: &Stage, tried: &mut Vec<&str>) -> Result<bool> {
+        let has_passed = match self.state(stage)? {
+            State::LeftOut(_) => return Ok(false),
+            State::Open => false,
+            State::Ended(outcome) => outcome.has_passed,
+        };
+        let is_repeated = self.options.again && self.options.wants(stage);
+        if tried.contains(&stage.name) || (has_passed && !is_repeated) {
+            return Ok(has_passed);
         }
-        // `--all` skips this scenario, because the release binary has no failpoints.
-        let debug = Profile::Dev.binary(environment, "kontiki");
-        run_command(chaos(environment, &debug).args(["failpoints", "--load=20"]))
-    })?;
-    timings
-        .step("partial faults", || run_command(chaos(environment, &product).arg("--partial")))?;
-    timings.step("pairs of faults", || {
-        run_command(chaos(environment, &product).args(["--pairs=10m", "--seed=1"]))
-    })?;
-    timings.step("chaos mutations", || {
-        MUTATIONS.into_iter().try_for_each(|row| find_mutation(environment, row))
-    })?;
-    timings.step("chaos regressions", || {
-        for (file, seed) in regressions(&environment.root)? {
-            run_command(chaos(environment, &product).arg(file).arg(format!("--seed={seed}")))?;
+        tried.push(stage.name);
+        if let Some(earlier) = self.stages.iter().find(|other| Some(other.name) == stage.after)
+            && !self.reach(earlier, tried)?
+        {
+            return Ok(false);
         }
+        say(&format!("\n=== stage {}", stage.name));
+        let conditions = self.conditions(stage)?;
+        self.ledger.forget(stage.name)?;
+        let start = Instant::now();
+        let ended = (stage.run)(self).inspect_err(|error| say(&format!("xtask: {error:#}")));
+        let outcome = Outcome { has_passed: ended.is_ok(), seconds: start.elapsed().as_secs() };
+        self.ledger.record(stage.name, &conditions, outcome)?;
+        Ok(outcome.has_passed)
+    }
+
+    fn state(&self, stage: &Stage) -> Result<State> {
+        if stage.needs.is_some_and(|need| self.skipped.has(need)) {
+            return Ok(State::LeftOut("skipped as asked".to_owned()));
+        }
+        if let Some(missing) = stage.given.iter().find_map(|name| self.given(name).err()) {
+            return Ok(State::LeftOut(missing.to_string()));
+        }
+        Ok(self.ledger.read(stage.name, &self.conditions(stage)?).map_or(State::Open, State::Ended))
+    }
+
+    /// Describes what the outcome of a stage depends on, besides the files.
+    fn conditions(&self, stage: &Stage) -> Result<String> {
+        let given = stage.given.iter().map(|name| self.given(name)).collect::<Result<Vec<_>>>()?;
+        let documents =
+            stage.reads_documents.then(|| self.ledger.digest_of_documents()).transpose()?;
+        let tests = self.skipped.of_tests();
+        Ok(format!(
+            "pgo: {}, skipped: {tests:?}, given: {given:?}, documents: {documents:?}",
+            self.options.pgo
+        ))
+    }
+
+    fn title(&self) -> Result<String> {
+        let mut git = Command::new("git");
+        git.args(["describe", "--always", "--dirty"]).current_dir(&self.environment.root);
+        let skipped = match self.skipped.names().as_str() {
+            "" => String::new(),
+            names => format!(", without what needs {names}"),
+        };
+        Ok(format!("Stages of {}{skipped}\n", capture(&mut git)?.trim()))
+    }
+
+    fn table(&self) -> Result<String> {
+        let mut table = "| stage | result | time |\n|---|---|---:|\n".to_owned();
+        for stage in self.stages {
+            let (result, time) = match self.state(stage)? {
+                State::LeftOut(reason) => (format!("left out: {reason}"), String::new()),
+                State::Open => ("not run".to_owned(), String::new()),
+                State::Ended(Outcome { has_passed, seconds }) => {
+                    let result = if has_passed { "passed" } else { "FAILED" };
+                    (result.to_owned(), format!("{}:{:02}", seconds / 60, seconds % 60))
+                }
+            };
+            table += &format!("| {:<18} | {result:<7} | {time:>5} |\n", stage.name);
+        }
+        Ok(table)
+    }
+
+    /// Fails unless the wanted stages have passed. One that is asked for by name may not be left out.
+    fn conclude(&self) -> Result<()> {
+        let mut missing = Vec::new();
+        for stage in self.stages.iter().filter(|stage| self.options.wants(stage)) {
+            match self.state(stage)? {
+                State::Ended(Outcome { has_passed: true, .. }) => {}
+                State::LeftOut(_) if self.options.chosen.is_empty() => {}
+                _ => missing.push(stage.name),
+            }
+        }
+        ensure!(missing.is_empty(), "these stages have not passed: {}", missing.join(", "));
         Ok(())
-    })?;
-    timings.step("Debian 13 in QEMU", || {
-        let files = release::default_output(environment);
-        run_command(test_host::command(environment)?.arg("--release").arg(files))
-    })
-}
-
-/// Tests clusters with another pod network, proxy, DNS server or containerd.
-fn replacements(environment: &Environment, skipped: &Skipped, product: &Path) -> Result<()> {
-    crate::conda::install(environment, "kube-proxy", "kubernetes-node=1.34.3")?
-        .context("kube-proxy comes from conda-forge; install micromamba")?;
-    let mut tests = tests(environment, skipped, "binary(faults) & test(/^replacements::/)");
-    run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", product))
-}
-
-/// Tests backups to MinIO and rclone. The black-box tests already cover Garage.
-fn other_s3_servers(environment: &Environment, skipped: &Skipped, product: &Path) -> Result<()> {
-    s3_servers::ensure_others(environment)?;
-    let mut tests = tests(environment, skipped, OTHER_S3_SERVERS);
-    run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", product))
-}
-
-/// Tests volume snapshots, backups and moves with large volumes and under faults.
-fn volume_data(environment: &Environment, skipped: &Skipped, product: &Path) -> Result<()> {
-    let mut filter = "binary(faults) & test(/^volume_data::.*::/)".to_owned();
-    if std::env::var_os("KONTIKI_SNAPSHOTTER").is_none() {
-        say("leaving out upstream's snapshot-controller, because KONTIKI_SNAPSHOTTER is not set");
-        filter.push_str(" - test(upstreams_controller)");
     }
-    let mut tests = tests(environment, skipped, &filter);
-    run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BIN", product))
-}
-
-fn rustdoc(environment: &Environment) -> Result<()> {
-    run_command(
-        environment
-            .cargo(["doc", "--workspace", "--no-deps", "--document-private-items", "--locked"])
-            // Private items are documented here too, so that links to them lead somewhere.
-            .env("RUSTDOCFLAGS", "--deny warnings --allow rustdoc::private_intra_doc_links"),
-    )
-}
-
-fn chaos(environment: &Environment, product: &Path) -> Command {
-    let mut command = Command::new(Profile::Dev.binary(environment, "kontiki-chaos"));
-    command.arg("run").arg("--binary").arg(product).current_dir(&environment.root);
-    command
-}
-
-/// Fails unless a scenario reports the violation that a deliberate bug has to cause.
-fn find_mutation(environment: &Environment, row: [&str; 3]) -> Result<()> {
-    let [mutation, scenario, violation] = row;
-    let debug = Profile::Dev.binary(environment, "kontiki");
-    for seed in 1..=MUTATION_SEEDS {
-        let mut command = chaos(environment, &debug);
-        command.args([scenario, "--mutation", mutation, &format!("--seed={seed}")]);
-        let output = command.stderr(Stdio::inherit()).output().context("start kontiki-chaos")?;
-        let report = String::from_utf8_lossy(&output.stdout);
-        say(&report);
-        if output.status.code() == Some(1) && report.contains(violation) {
-            return Ok(());
-        }
-    }
-    bail!(
-        "{scenario} has not reported {violation:?} for the mutation {mutation}; see chaos-reports"
-    )
-}
-
-/// Returns the path of each chaos regression scenario, with the seed from its file name.
-fn regressions(root: &Path) -> Result<Vec<(String, u32)>> {
-    let mut found = Vec::new();
-    for entry in fs::read_dir(root.join(REGRESSIONS))? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        let seed =
-            name.strip_suffix(".yaml").and_then(|stem| stem.rsplit('-').next()?.parse().ok());
-        let seed = seed.with_context(|| format!("{REGRESSIONS}/{name} is not NAME-SEED.yaml"))?;
-        found.push((format!("{REGRESSIONS}/{name}"), seed));
-    }
-    found.sort();
-    Ok(found)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::fs;
+
+    use super::{super::ledger::tests::clone, *};
+
+    /// Notes its name in the target folder, and fails while a file there says so.
+    fn visit(run: &Run<'_>, name: &str) -> Result<()> {
+        let target = &run.environment.target;
+        let visited = fs::read_to_string(target.join("visited")).unwrap_or_default();
+        fs::write(target.join("visited"), format!("{visited} {name}"))?;
+        ensure!(!target.join(name).exists());
+        Ok(())
+    }
+
+    const FAKES: &[Stage] = &[
+        Stage::new("build", |run| visit(run, "build")),
+        Stage::new("tests", |run| visit(run, "tests")).after("build"),
+        Stage { reads_documents: true, ..Stage::new("book", |run| visit(run, "book")) },
+        Stage::new("suite", |run| visit(run, "suite")).after("build").given(&["programs"]),
+    ];
 
     #[test]
-    fn every_kept_regression_has_a_seed() {
-        let found = regressions(&crate::environment::root().unwrap()).unwrap();
-        assert!(found.contains(&(format!("{REGRESSIONS}/random-42.yaml"), 42)), "{found:?}");
+    fn a_run_goes_on_where_the_last_one_has_stopped() {
+        let (directory, environment) = clone();
+        let target = &environment.target;
+        let skipped = Skipped::default();
+        let call = |line: &str| {
+            fs::write(target.join("visited"), "").unwrap();
+            let arguments = Vec::from_iter(line.split_whitespace().map(str::to_owned));
+            let run = Run::new(&environment, &skipped, FAKES, &arguments).unwrap();
+            run.go_on().unwrap();
+            let visited = fs::read_to_string(target.join("visited")).unwrap();
+            (visited.trim().to_owned(), run.conclude().is_ok(), run.table().unwrap())
+        };
+        let expect = |line: &str, visited: &str, is_whole: bool| {
+            let (found, has_passed, table) = call(line);
+            assert_eq!((found.as_str(), has_passed), (visited, is_whole), "{line}\n{table}");
+            table
+        };
+        fs::create_dir(target).unwrap();
+        fs::write(target.join("build"), "").unwrap();
+        let table = expect("", "build book", false);
+        for result in
+            ["| FAILED ", "| not run ", "| passed ", "| left out: --given has no programs"]
+        {
+            assert!(table.contains(result), "{table}");
+        }
+        fs::remove_file(target.join("build")).unwrap();
+        expect("tests", "build tests", true);
+        expect("", "", true);
+        expect("suite", "", false);
+        expect("--again tests", "tests", true);
+
+        fs::create_dir(directory.path().join("programs")).unwrap();
+        expect(&format!("--given {}", directory.path().display()), "suite", true);
+        fs::write(environment.root.join("README.md"), "the results").unwrap();
+        expect("", "book", true);
+        expect("--pgo build", "build", true);
+        fs::write(environment.root.join("new.rs"), "").unwrap();
+        expect("", "build tests book", true);
+    }
+
+    #[test]
+    fn each_stage_has_its_own_name_and_follows_the_one_that_it_uses() {
+        for (index, stage) in STAGES.iter().enumerate() {
+            let is_earlier = |name: &str| STAGES[..index].iter().any(|other| other.name == name);
+            assert!(
+                !is_earlier(stage.name) && stage.after.is_none_or(is_earlier),
+                "{}",
+                stage.name
+            );
+        }
     }
 }
