@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use k8s_cri::v1 as cri;
 use kontiki_base::{digest::sha256_hex, fs::rename};
 use kontiki_command::output::Output;
@@ -35,8 +35,8 @@ const ROOM_PER_BYTE: u64 = 5;
 const FREE_PERCENT_MIN: u64 = 20;
 const IMPORT_MAX: Duration = Duration::from_secs(300);
 
-/// Writes an archive for each image that has none yet. Returns the names of those that are left out
-/// although a pod has them.
+/// Writes an archive for each image that has none yet. Returns those that are left out although a
+/// pod has them, each with the reason.
 pub(crate) async fn save(old: &Installation, data_dir: &Path) -> Result<Vec<String>> {
     let folder = data_dir.join("images");
     kontiki_files::create_private_directory(&folder)?;
@@ -65,12 +65,22 @@ pub(crate) async fn save(old: &Installation, data_dir: &Path) -> Result<Vec<Stri
             continue;
         }
         let archive = folder.join(format!("{PREFIX}{}.tar", &sha256_hex(&image.id)[..16]));
-        let remaining = room.checked_sub(image.size * ROOM_PER_BYTE);
-        room = remaining.unwrap_or(room);
-        let is_saved = archive.exists()
-            || (remaining.is_some() && export(old, &names, &archive).await.is_ok());
-        if is_used && !is_saved {
-            left_out.push((*name).clone());
+        if archive.exists() {
+            // An earlier run has taken the room for the archive.
+            room = room.saturating_sub(image.size * (ROOM_PER_BYTE - 1));
+            continue;
+        }
+        let needed = image.size * ROOM_PER_BYTE;
+        let saved = match room.checked_sub(needed) {
+            Some(remaining) => export(old, &names, &archive).await.map(|()| room = remaining),
+            None => Err(anyhow!(
+                "it needs {} MB in {}, besides {FREE_PERCENT_MIN} % of that disk",
+                needed.div_ceil(1_000_000),
+                folder.display()
+            )),
+        };
+        if is_used && let Err(error) = saved {
+            left_out.push(format!("{name} ({error:#})"));
         }
     }
     Ok(left_out)

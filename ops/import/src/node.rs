@@ -269,8 +269,8 @@ async fn copy_images(old: &Installation, data_dir: &Path, accepted: &[String]) -
         let names = printable(&left_out.join(", "));
         ensure!(
             accepted.iter().any(|name| name == accept::IMAGES),
-            "these images of this node's pods cannot be copied, for lack of room or because the \
-             runtime does not give them out: {names}. If they can be pulled, add --accept {}",
+            "these images of this node's pods cannot be copied: {names}. If they can be pulled, \
+             add --accept {}",
             accept::IMAGES
         );
         Output.note(&format!("These images will be pulled: {names}"));
