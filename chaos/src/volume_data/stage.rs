@@ -205,7 +205,9 @@ impl Stage {
     /// Returns the names of a worker's volume files, including snapshots and unfinished copies.
     pub fn files(&self, worker: &str) -> Result<Vec<String>> {
         let words = ["find", LOCAL_VOLUMES, "-xdev", "-type", "f", "-printf", "%P\n"];
-        Ok(self.host(worker)?.run(&words)?.lines().map(str::to_owned).collect())
+        let found = self.host(worker)?.run(&words)?;
+        // The marks of adopted folders have no data, and outlast their volumes.
+        Ok(found.lines().filter(|file| !file.starts_with("adopted/")).map(str::to_owned).collect())
     }
 
     /// Returns the folders in `/proc` of a host's processes whose first argument is one of

@@ -54,6 +54,12 @@ pub enum Error {
     TooSmall { name: String, bytes: u64 },
     #[error("local volume {name:?} is not ready on this node yet")]
     NotReady { name: String },
+    #[error(
+        "{folder:?} is outdated, because this volume was adopted after the backup that the cluster \
+         is from. The newer data is in {image:?}, unless the volume has moved. Copy what you want \
+         to keep into the folder, and delete {mark:?}; see docs/operate/restore.md#adopted-volumes"
+    )]
+    OutdatedFolder { folder: PathBuf, image: PathBuf, mark: PathBuf },
     #[error("this node has no copy of the replicated volume {name:?}")]
     NoCopy { name: String },
     #[error("the annotation kontiki.dev/replication of volume {name:?} cannot be read")]

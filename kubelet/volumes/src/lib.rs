@@ -28,6 +28,7 @@ mod local;
 mod metrics;
 mod mount_error;
 mod nfs;
+mod outdated_folders;
 mod ownership;
 mod payload;
 mod pod_volumes;

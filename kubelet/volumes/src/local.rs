@@ -6,6 +6,7 @@
 //! DIRECTORY/pvc-UID            where it is mounted while pods use it
 //! DIRECTORY/pvc-UID.incoming   an image that is being received or restored
 //! DIRECTORY/pvc-UID.moved      an image that is sealed, because it moves to another node
+//! DIRECTORY/adopted/DIGEST     the mark of a folder that an adopted volume has replaced
 //! DIRECTORY/snapshots/NAME.img
 //! DIRECTORY/tmp/               copies that end with their session
 //! ```
@@ -40,7 +41,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 
 use crate::{
-    Error, VolumeManager, filesystem, in_background, ownership, program,
+    Error, VolumeManager, filesystem, in_background, outdated_folders, ownership, program,
     storage::{Ready, Source, StoragePlugin, StorageVolume},
 };
 
@@ -92,6 +93,8 @@ impl StoragePlugin for Local {
             let unneeded = own.map(|own| own.unneeded).unwrap_or_default();
             let usable = manager.local_volumes.wait_until_usable(found);
             unneeded.run_until_cancelled(usable).await.ok_or(Error::PodDeleted)??;
+            let directory = manager.options.paths.local_volumes();
+            outdated_folders::remember(&directory, &manager.node.name, found).await?;
         }
         let origin = prepare(manager, found, volume.read_only).await?;
         if volume.is_block() {

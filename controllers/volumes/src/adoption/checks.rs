@@ -3,7 +3,10 @@
 use std::path::Path;
 
 use anyhow::{Result, ensure};
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodSpec, VolumeMount};
+use k8s_openapi::api::{
+    batch::v1::CronJob,
+    core::v1::{Node, PersistentVolume, Pod, PodSpec, VolumeMount},
+};
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
 use kontiki_transfer::state::Folder;
@@ -57,6 +60,20 @@ pub(crate) fn no_other_writer(folder: &Folder, pods: &[Pod]) -> Result<()> {
     Ok(())
 }
 
+/// Fails if the later pods of a CronJob could write files of the folder.
+pub(crate) fn no_scheduled_writer(folder: &Folder, cron_job: &CronJob) -> Result<()> {
+    let job = cron_job.spec.job_template.spec.as_ref();
+    let spec = job.and_then(|job| job.template.spec.clone());
+    let pod = Pod { metadata: cron_job.metadata.clone(), spec, status: None };
+    ensure!(
+        no_other_writer(folder, &[pod]).is_ok(),
+        "CronJob {} can write its files through a hostPath, and these writes would be lost; give \
+         it the claim instead, or add --force if it writes nothing there",
+        ObjectKey::from_object(cron_job)
+    );
+    Ok(())
+}
+
 /// Fails if a pod of the claim has an `fsGroup` that has had no effect so far.
 pub(crate) fn no_new_group(folder: &Folder, users: &[Pod]) -> Result<()> {
     for pod in users {
@@ -102,6 +119,20 @@ mod tests {
 
     fn pod(name: &str, spec: &Value) -> Pod {
         Pod::from_value(json!({"metadata": {"name": name}, "spec": spec.clone()})).unwrap()
+    }
+
+    #[test]
+    fn a_folder_that_a_cron_job_can_write_is_refused() {
+        for (path, is_refused) in [("/srv/db/dumps", true), ("/srv/web", false)] {
+            let container =
+                json!({"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
+            let volume = json!({"name": "v", "hostPath": {"path": path}});
+            let template = json!({"spec": {"containers": [container], "volumes": [volume]}});
+            let spec =
+                json!({"schedule": "@daily", "jobTemplate": {"spec": {"template": template}}});
+            let cron_job = CronJob::from_value(json!({"metadata": {"name": "c"}, "spec": spec}));
+            assert_eq!(no_scheduled_writer(&folder(None), &cron_job.unwrap()).is_err(), is_refused);
+        }
     }
 
     #[test]

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use k8s_openapi::api::core::v1::{ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::{
+    batch::v1::CronJob,
+    core::v1::{ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod},
+};
 use kontiki_api::{
     Object,
     import::{RECORD_NAME, RECORD_NAMESPACE},
@@ -80,7 +83,7 @@ impl Adopt {
     ) -> Result<()> {
         ensure!(
             client.find::<ConfigMap>(RECORD_NAMESPACE, RECORD_NAME).await?.is_none(),
-            "the cluster can still go back, and needs the folder for that; first run `kontiki \
+            "the move has not ended, and going back needs the folder; first run `kontiki \
              import finish`"
         );
         let mut owners = claim.metadata.owner_references.iter().flatten();
@@ -108,6 +111,9 @@ impl Adopt {
             let writers =
                 neighbours.items.chunks(1).map(|pod| checks::no_other_writer(&folder, pod));
             hazards.extend(writers.filter_map(Result::err));
+            let cron_jobs = client.list::<CronJob>(&ListOptions::default()).await?.items;
+            let scheduled = cron_jobs.iter().map(|one| checks::no_scheduled_writer(&folder, one));
+            hazards.extend(scheduled.filter_map(Result::err));
             hazards.extend(checks::no_new_group(&folder, &users).err());
         }
         for pod in users.chunks(1) {
@@ -205,9 +211,7 @@ fn report(session: &Session, claim: &ObjectKey, volume: &PersistentVolume) -> Re
     session.output.line(&printable(&format!(
         "copied {amount} from {path} on node {node}; delete that folder once you have checked the data"
     )))?;
-    session.output.line(
-        "Back up the cluster now: with an older backup or export, pods would use the old folder again.",
-    )
+    session.output.line("Back up the cluster now: older backups and exports name the old folder.")
 }
 
 #[cfg(test)]

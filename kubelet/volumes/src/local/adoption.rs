@@ -64,17 +64,26 @@ pub(super) async fn run(
         reporting(sender, counted, measure(&folder, &directory, progress)).await
     };
     let while_in_use = count(0).await?;
+    check_room(&directory, while_in_use).await?;
     // The command evicts pods only after this report, so a refusal interrupts nothing.
     sender.message(&Message::Progress(Progress { done: 0, total: while_in_use.bytes })).await?;
     while !manager.storage.retire_folder(name, attempt) {
         sleep(UNUSED_INTERVAL).await;
     }
     let usage = count(while_in_use.bytes).await?;
+    check_room(&directory, usage).await?;
     let (progress, latest) = watch::channel(0);
     let copied = || Progress { done: usage.bytes.min(*latest.borrow()), total: usage.bytes };
     let size = image_size(usage).max(capacity);
     let filling = Box::pin(fill(&folder, &directory, size, &label, progress));
     let filled = reporting(sender, copied, filling).await?;
+    if count(while_in_use.bytes + usage.bytes).await? != usage {
+        return Err(io::Error::other(format!(
+            "{} has changed while it was copied; stop what writes there, such as a Job or a \
+             program of the host",
+            folder.display()
+        )));
+    }
 
     let lock = manager.local_volumes.lock(name).lock_owned().await;
     let (_, current, _) = request(manager, name).await?;
@@ -143,7 +152,7 @@ fn check_label(file: &Path, label: &str) -> io::Result<()> {
     )))
 }
 
-/// Measures the folder, and fails unless a copy of it fits in `directory`.
+/// Measures the folder, and fails if it contains `directory`.
 async fn measure(
     folder: &Path,
     directory: &Path,
@@ -159,11 +168,14 @@ async fn measure(
             let reason = format!("{shown} is not a folder, or contains the node's local volumes");
             return Err(io::Error::other(reason));
         }
-        let usage = tree::measure(&real, &mut |done| advance(&progress, done))?;
-        space::check(&directory, usage.bytes + OVERHEAD)?;
-        Ok(usage)
+        tree::measure(&real, &mut |done| advance(&progress, done))
     })
     .await
+}
+
+async fn check_room(directory: &Path, usage: Usage) -> io::Result<()> {
+    let directory = directory.to_owned();
+    in_background(move || space::check(&directory, usage.bytes + OVERHEAD)).await
 }
 
 /// Returns the size of an image that holds the files, and has a quarter as much to spare.

@@ -30,7 +30,7 @@ use super::{
     plan::{self, Observed, Step},
 };
 use crate::{
-    Error, VolumeManager, in_background,
+    Error, VolumeManager, in_background, outdated_folders,
     storage::{StorageVolume, expansion},
 };
 
@@ -354,6 +354,11 @@ async fn try_sync(manager: &VolumeManager, volume: &PersistentVolume) -> Result<
         is_used: manager.storage.uses_persistent_volume(volume.name()),
     };
     let steps = plan::plan(volume, &manager.options.paths.local_volumes(), observed)?;
+    if has_image && !plan::is_held(volume) {
+        // A volume that no pod has used here can still move, and be written elsewhere.
+        let directory = manager.options.paths.local_volumes();
+        outdated_folders::remember(&directory, &manager.node.name, volume).await?;
+    }
     if steps.contains(&Step::Detach) || steps.contains(&Step::Release) {
         location::refuse_replaced(manager, volume.name(), &image.file).await?;
     }

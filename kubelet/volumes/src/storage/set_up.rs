@@ -22,7 +22,8 @@ use super::{
     records::Record,
 };
 use crate::{
-    Error, MountError, MountedVolume, VolumeManager, filesystem, metrics::observe_storage_operation,
+    Error, MountError, MountedVolume, VolumeManager, filesystem,
+    metrics::observe_storage_operation, outdated_folders,
 };
 
 /// How long a pod waits for the attach-detach controller before it reports that, as in Kubernetes.
@@ -96,6 +97,11 @@ async fn set_up(
             .map_err(|reason| MountError::step(&found, "NodeAffinity check failed", &reason))?;
     }
     let failed = |error: Error| MountError::set_up(&found, &error_chain(&error));
+    if let Some(volume) = found.persistent_volume() {
+        outdated_folders::refuse(&manager.options.paths.local_volumes(), volume)
+            .await
+            .map_err(failed)?;
+    }
     let is_attachable = match &known {
         Some(known) => known.record.is_attachable,
         None => plugin.is_attachable(manager, &found).await.map_err(failed)?,

@@ -72,9 +72,10 @@ pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool>
         ["kubelet", "containerd", "root" | "state"] => {
             |name| name.starts_with("io.containerd.") || name == "tmpmounts"
         }
-        ["kubelet", "local-volumes"] => {
-            |name| matches!(name, "copies" | "snapshots" | "tmp") || is_of_volume(name, "pvc-")
-        }
+        ["kubelet", "local-volumes"] => |name| {
+            matches!(name, "adopted" | "copies" | "snapshots" | "tmp") || is_of_volume(name, "pvc-")
+        },
+        ["kubelet", "local-volumes", "adopted"] => is_uid,
         ["kubelet", "local-volumes", "copies"] => {
             |name| is_of_volume(finished(name).trim_end_matches(".pair"), "pvc-")
         }

@@ -67,6 +67,7 @@ async fn an_image_has_all_that_its_folder_has() {
     let (progress, done) = watch::channel(0);
     let filled = fill(&folder, &directory, image_size(usage), "2a", progress).await.unwrap();
     assert_eq!(*done.borrow(), usage.bytes);
+    assert_eq!(tree::measure(&folder, &mut |_| Ok(())).unwrap(), usage);
     check_label(filled.path(), "2a").unwrap();
     assert!(check_label(filled.path(), "2").unwrap_err().to_string().contains("earlier adoption"));
     let mount_point = root.path().join("mounted");
@@ -80,6 +81,8 @@ async fn an_image_has_all_that_its_folder_has() {
     image.detach().await.unwrap();
     assert_eq!(copied, describe(&folder));
     drop(filled);
+    sparse.write_all_at(b"DATA", (1 << 20) - 4).unwrap();
+    assert_ne!(tree::measure(&folder, &mut |_| Ok(())).unwrap(), usage);
 
     // A copy that does not fit leaves neither a file nor a mount.
     fs::write(folder.join("large"), vec![1; 9 << 20]).unwrap();
@@ -110,6 +113,6 @@ async fn only_a_folder_beside_the_volumes_is_adopted() {
 
 #[test]
 fn many_small_files_get_enough_inodes() {
-    let usage = Usage { bytes: 400 << 20, files: 100_000 };
+    let usage = Usage { bytes: 400 << 20, files: 100_000, state: 0 };
     assert!(image_size(usage) / BYTES_PER_INODE > 125_000);
 }

@@ -5,6 +5,7 @@ use std::{
     collections::{HashMap, HashSet, hash_map::Entry},
     ffi::OsStr,
     fs::{self, File, Metadata},
+    hash::{DefaultHasher, Hash, Hasher},
     io,
     ops::Range,
     os::unix::{
@@ -30,11 +31,13 @@ const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 /// The beginnings of the extended attributes that mean the same on every file system.
 const PORTABLE: [&[u8]; 4] = [b"security.", b"system.posix_acl_", b"trusted.", b"user."];
 
-/// What a tree takes on ext4.
+/// What a tree takes on ext4, and in which state it is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Usage {
     pub bytes: u64,
     pub files: u64,
+    /// A digest of names, sizes and times of change. Each write and each rename alters it.
+    pub state: u64,
 }
 
 /// Receives the bytes that are done, and stops the work by failing.
@@ -47,6 +50,10 @@ pub(super) fn measure(root: &Path, report: Report<'_>) -> io::Result<Usage> {
     for entry in WalkDir::new(root) {
         let measured = entry.map_err(io::Error::from).and_then(|entry| {
             let found = fs::symlink_metadata(entry.path())?;
+            let mut hasher = DefaultHasher::new();
+            (entry.path(), found.len(), found.ctime(), found.ctime_nsec()).hash(&mut hasher);
+            // A sum does not depend on the order in which a folder lists its files.
+            usage.state = usage.state.wrapping_add(hasher.finish());
             if found.nlink() > 1 && !found.is_dir() && !linked.insert((found.dev(), found.ino())) {
                 return Ok(());
             }
