@@ -105,8 +105,9 @@ pub(crate) fn decrypt_file(
     let header = read_header(&mut file)?;
     let mut decryption = Decryption::open(&header, file, bytes, passphrase()?.as_deref())?;
     let mut copy = NamedTempFile::with_prefix_in("backup.reading-", directory)?;
-    io::copy(&mut decryption, &mut copy)
-        .with_context(|| format!("cannot decrypt the backup into {}", directory.display()))?;
+    io::copy(&mut decryption, &mut copy).with_context(|| {
+        format!("cannot decrypt {} into {}", path.display(), directory.display())
+    })?;
     Ok(Some(copy))
 }
 

@@ -27,7 +27,8 @@ pub(crate) async fn seal(plain: &Path, passphrase: &str, staging: &Staging) -> R
 /// Makes the contents of an encrypted export the result. `sealed` is its folder or its file.
 pub(crate) fn open(sealed: &Path, passphrase: Option<String>, staging: &Staging) -> Result<()> {
     let file = if sealed.is_dir() { sealed.join(FILE) } else { sealed.to_owned() };
-    let archive = state::decrypt(&file, passphrase, &staging.scratch())?;
+    let archive = state::decrypt(&file, passphrase, &staging.scratch())
+        .with_context(|| format!("cannot open the export {}", file.display()))?;
     unpack(archive.reopen()?, &staging.result())
         .with_context(|| format!("cannot unpack {} as an export", file.display()))
 }

@@ -37,7 +37,7 @@ pub struct Arguments {
 #[derive(Subcommand, Debug)]
 enum Verb {
     /// Stop the old control plane on this host, before the import on another
-    Pause,
+    Pause(pause::PauseArguments),
     /// Take this node over, which restarts its pods
     Node(node::Arguments),
     /// Let all nodes that wait in `import node --wait` switch at once
@@ -69,7 +69,7 @@ pub async fn run(arguments: Arguments) -> Result<ExitCode> {
     match (arguments.verb, arguments.rehearse) {
         (None, Some(folder)) => rehearsal::run(&folder, &choices).await,
         (None, None) => Box::pin(first_server::run(&choices, &arguments.accept)).await,
-        (Some(Verb::Pause), _) => pause::pause().await,
+        (Some(Verb::Pause(arguments)), _) => Box::pin(pause::pause(arguments)).await,
         (Some(Verb::Node(arguments)), _) => Box::pin(node::run(arguments)).await,
         (Some(Verb::Switch(arguments)), _) => finish::switch(arguments).await,
         (Some(Verb::Status(cluster)), _) => finish::status(&cluster.connection.open()?).await,

@@ -64,8 +64,12 @@ pub(crate) struct SwitchArguments {
 
 pub(crate) async fn status(session: &Session) -> Result<()> {
     let client = &session.client;
-    if Record::find(client).await?.is_none() {
+    let Some(record) = Record::find(client).await? else {
         return Output.line("No import is under way.");
+    };
+    if record.is_finishing {
+        return Output
+            .line("The way back is closed. Run `kontiki import finish` again to end the move.");
     }
     let nodes = Nodes::list(client).await?;
     let list =

@@ -11,10 +11,11 @@ use http::{Request, header::HOST};
 use kontiki_base::http1::send_once;
 use kontiki_client::Body;
 use kontiki_command::output::Output;
+use kontiki_kubeconfig::{API_PORT, with_port};
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
-    connection::{ANSWER_MAX, Responder, announced_api_servers},
+    connection::{ANSWER_MAX, Credentials, Responder, announced_api_servers},
     journal::Journal,
     old::Installation,
     steps,
@@ -26,13 +27,20 @@ const START_MAX: Duration = Duration::from_secs(300);
 const ETCD_HEALTH_OF_K3S: [&str; 2] = ["[::1]:2381", "127.0.0.1:2381"];
 
 #[derive(Args, Debug)]
+pub(crate) struct PauseArguments {
+    /// Another API server of the cluster, for a host whose own does not answer
+    #[arg(long, value_name = "ADDRESS")]
+    server: Option<String>,
+}
+
+#[derive(Args, Debug)]
 pub(crate) struct ResumeArguments {
     /// Go on although no other API server of the old cluster answers
     #[arg(long)]
     force: bool,
 }
 
-pub(crate) async fn pause() -> Result<()> {
+pub(crate) async fn pause(arguments: PauseArguments) -> Result<()> {
     let mut journal = Journal::open_to_go_on()?;
     let old = Installation::find()?;
     let control = old.require_control()?;
@@ -43,10 +51,12 @@ pub(crate) async fn pause() -> Result<()> {
     let credentials = &control.key_files.administrator()?;
     let own = &control.local_address;
     let mut servers = journal.entries.other_api_servers.clone();
-    if credentials.probe(own).await == Responder::OldApiServer {
-        servers = announced_api_servers(&credentials.client(std::slice::from_ref(own))?).await?;
+    if !journal.entries.is_paused {
+        let mut candidates = vec![own.clone()];
+        candidates.extend(arguments.server.map(|server| with_port(&server, API_PORT)));
+        servers = find_api_servers(credentials, &candidates).await?;
         ensure!(
-            servers.len() > 1 || journal.entries.is_paused,
+            servers.len() > 1 || credentials.probe(own).await != Responder::OldApiServer,
             "this is the last API server of its cluster; run `kontiki import` here"
         );
     }
@@ -66,6 +76,20 @@ pub(crate) async fn pause() -> Result<()> {
         await_etcd_of_k3s().await;
     }
     Output.line("The API server, controllers and scheduler of this host are paused.")
+}
+
+/// Asks for the cluster's API servers. Without them, this host could neither keep its Lease, nor
+/// tell later whether Kontiki serves the cluster.
+async fn find_api_servers(credentials: &Credentials, candidates: &[String]) -> Result<Vec<String>> {
+    let failure = "no API server answers; wait for this host's, or name another with --server";
+    steps::until(ANSWER_MAX, failure, || async {
+        let answering = credentials.find(candidates, Responder::OldApiServer).await;
+        ensure!(!answering.is_empty(), "tried {}", candidates.join(", "));
+        let announced = announced_api_servers(&credentials.client(&answering)?).await?;
+        ensure!(!announced.is_empty(), "the Service kubernetes has no endpoints");
+        Ok(announced)
+    })
+    .await
 }
 
 /// k3s' member of etcd restarts with it. If the next host were paused meanwhile, etcd would lose its

@@ -3,7 +3,7 @@
 //! That kubelet is stopped with k3s, or knows only the API server of its own host, as kubeadm sets it
 //! up. The remaining controllers would take the node for lost, and its pods out of their Services.
 
-use std::time::Duration;
+use std::{fs::File, time::Duration};
 
 use anyhow::{Context, Result};
 use jiff::{SignedDuration, Timestamp};
@@ -17,11 +17,12 @@ use crate::{
     journal::Entries,
     old::Installation,
     server::takeover::LEASES,
-    systemd,
+    steps, systemd,
 };
 
 /// The hidden subcommand of `kontiki import` that calls [`keep`].
 pub(crate) const VERB: &str = "keep-lease";
+const LOCK: &str = "/run/kontiki-import-lease.lock";
 const INTERVAL: Duration = Duration::from_secs(2);
 const RENEWAL_MAX: Duration = Duration::from_secs(5);
 /// A kubelet that works renews its Lease every ten seconds.
@@ -38,6 +39,10 @@ pub(super) fn keep_in_background(old: &Installation) -> Result<()> {
 /// Returns once the host is resumed or taken over. Until then its pods run, and the cluster may go
 /// back to the old controllers.
 pub(crate) async fn keep() -> Result<()> {
+    // `pause` may run several times. The wait is for a process that has just seen a `resume`.
+    let lock = &File::create(LOCK)?;
+    steps::until(INTERVAL, "another process keeps the Lease", || async { Ok(lock.try_lock()?) })
+        .await?;
     let access = NodeAccess::load(&Installation::find()?.kubelet_kubeconfig)?;
     let credentials = access.credentials();
     loop {

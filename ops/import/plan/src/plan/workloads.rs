@@ -24,6 +24,7 @@ pub(super) fn findings(snapshot: &Snapshot, control_plane: &ControlPlane) -> Vec
     };
     let pods: Vec<&Value> = snapshot.all("pods").filter(is_live).collect();
     let mut findings = nodes(snapshot);
+    findings.extend(unready_nodes(snapshot));
     findings.extend(lacking(snapshot, &pods));
     findings.extend(interrupted(snapshot, &pods));
     findings.extend(volumes(snapshot));
@@ -44,6 +45,20 @@ fn workload(pod: &Value) -> String {
     let hash = meta::label(pod, "pod-template-hash");
     let deployment = hash.and_then(|hash| name.strip_suffix(hash)?.strip_suffix('-'));
     format!("{}/{}", meta::namespace(pod), deployment.unwrap_or(name))
+}
+
+/// The import freezes the status of nodes and pods.
+fn unready_nodes(snapshot: &Snapshot) -> Option<Finding> {
+    let is_unready = |node: &&Value| {
+        let mut conditions = items(&node["status"]["conditions"]).iter();
+        conditions.any(|condition| condition["type"] == "Ready" && condition["status"] != "True")
+    };
+    listed(snapshot.all("nodes").filter(is_unready).map(meta::name)).map(|names| {
+        Finding::note(
+            format!("These nodes are not ready, so their pods stay out of their Services: {names}."),
+            "Take them over first. Before the import, a paused one recovers by `kontiki import resume`.",
+        )
+    })
 }
 
 fn nodes(snapshot: &Snapshot) -> Vec<Finding> {

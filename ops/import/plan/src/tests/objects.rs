@@ -184,3 +184,13 @@ fn what_kontiki_lacks_is_reported_unless_it_is_only_status() {
         assert!(plan.objects.iter().all(|kept| !kept.object.to_string().contains("v1beta1")));
     }
 }
+
+#[test]
+fn nodes_that_are_not_ready_are_named() {
+    let nodes = [("a", "True"), ("b", "Unknown")].map(|(name, ready)| {
+        let conditions = json!([{"type": "Ready", "status": ready}]);
+        object("nodes", name, json!({"status": {"conditions": conditions}}))
+    });
+    let findings = format!("{:?}", planned(nodes.into(), &kubeadm("")).findings);
+    assert!(findings.contains("out of their Services: b."), "{findings}");
+}
