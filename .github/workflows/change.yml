@@ -21,8 +21,8 @@ jobs:
     timeout-minutes: 90
     container:
       image: rust:1.100-bookworm
-      # Tests make namespaces, and containerd cannot keep layers on the container's own overlay.
-      options: --privileged --init --volume /tmp
+      # Tests make namespaces and cgroups, and containerd cannot keep layers on the container's own overlay.
+      options: --privileged --cgroupns=host --init --volume /tmp
     steps:
       - uses: actions/checkout@v7
         with:

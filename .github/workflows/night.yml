@@ -29,7 +29,7 @@ jobs:
           - arm64-build arm64-api
     container:
       image: rust:1.100-bookworm
-      options: --privileged --init --volume /tmp
+      options: --privileged --cgroupns=host --init --volume /tmp
     steps:
       - uses: actions/checkout@v7
         with:

@@ -26,7 +26,7 @@ Usage: sh install.sh [OPTIONS]
 
   --from FILE|URL    The archive, or its folder [default: the folder of this script]
   --sha256 SUM       The archive's checksum [default: from SHA256SUMS in its folder]
-  --public-key FILE  The key that has signed SHA256SUMS [default: the one in this script, if any]
+  --public-key FILE  The key that has signed SHA256SUMS [default: this script's, or the installed one]
   --agent            Run a worker instead of a server
   --join ADDRESS     Any server of the cluster to join
   --token TOKEN      Token for joining; other users can see it, unlike \$KONTIKI_TOKEN
@@ -139,13 +139,19 @@ fetch() {
     esac
 }
 
-# Fails unless $WORK/sums has the signature of the given or the built-in key, if there is one.
-verify_signature() {
+# Leaves the key that has to have signed the release in $WORK/key, if there is one.
+choose_key() {
+    # The copy of this script in the archive has no key, so the installation keeps the one it had.
+    [ -n "$public_key$SIGNER" ] || [ ! -e "$SHARE/kontiki.pub" ] || public_key=$SHARE/kontiki.pub
     if [ -n "$public_key" ]; then
         cp -- "$public_key" "$WORK/key" || fail "cannot read $public_key"
     elif [ -n "$SIGNER" ]; then
         say "$SIGNER" >"$WORK/key"
-    else
+    fi
+}
+
+verify_signature() {
+    if [ ! -e "$WORK/key" ]; then
         say "Warning: no key vouches for SHA256SUMS, so it only detects damage." >&2
         return
     fi
@@ -176,6 +182,7 @@ unpack() {
     esac
     name=${from##*/}
     mkdir -m 700 "$WORK" "$WORK/files"
+    choose_key
     fetch "$from" "$WORK/archive" || fail "cannot get $name; name the archive with --from"
     if [ -z "$sha256" ]; then
         fetch "${from%"$name"}SHA256SUMS" "$WORK/sums" ||
@@ -191,6 +198,7 @@ unpack() {
         fail "$name has the checksum ${sum%% *} instead of $sha256; download it again"
     tar -xzf "$WORK/archive" -C "$WORK/files" --strip-components=1 --no-same-owner
     rm "$WORK/archive"
+    [ ! -e "$WORK/key" ] || cp "$WORK/key" "$WORK/files/share/kontiki/kontiki.pub"
     release=$("$WORK/files/bin/kontiki" --version) ||
         fail "$name does not run here; this host needs the archive for $arch, and glibc 2.34 or later"
 }

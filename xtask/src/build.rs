@@ -1,13 +1,17 @@
 //! Builds the product's binaries, in the profile of the tests or optimised.
 
-use std::{io::Write, path::PathBuf, process::Command};
+use std::{
+    io::Write,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Context, Result, bail};
 
 use crate::{
     arch::Arch,
     cross,
-    environment::{Environment, run as run_command},
+    environment::{Environment, capture, run as run_command},
     libstdcxx, pgo, prebuilt, setup,
 };
 
@@ -107,8 +111,23 @@ fn leave_out_paths(environment: &Environment, cargo: &mut Command) -> Result<()>
     let home = home.or_else(|| Some(std::env::home_dir()?.join(".cargo")));
     let home = home.context("neither CARGO_HOME nor HOME is set")?;
     // Where several prefixes match, the last one counts.
-    let flags = [(&environment.root, "kontiki"), (&environment.target, "target"), (&home, "cargo")]
-        .map(|(folder, name)| format!("--remap-path-prefix={}=/{name}", folder.display()));
+    let mut folders = vec![
+        (environment.root.clone(), "kontiki".to_owned()),
+        (environment.target.clone(), "target".to_owned()),
+        (home, "cargo".to_owned()),
+    ];
+    let rustc = |flag: &str| capture(Command::new("rustc").arg(flag));
+    // Without this component of rustup, the standard library has the path on the right already.
+    let library = Path::new(rustc("--print=sysroot")?.trim()).join("lib/rustlib/src/rust");
+    if library.exists() {
+        let version = rustc("-vV")?;
+        let commit = version.lines().find_map(|line| line.strip_prefix("commit-hash: "));
+        folders.push((library, format!("rustc/{}", commit.unwrap_or_default())));
+    }
+    let flag = |(folder, name): &(PathBuf, String)| {
+        format!("--remap-path-prefix={}=/{name}", folder.display())
+    };
+    let flags = Vec::from_iter(folders.iter().map(flag));
     cargo.arg("--config").arg(format!("target.'cfg(unix)'.rustflags={flags:?}"));
     // The wrapper's path would be hashed into the names of symbols, and only tests need it.
     cargo.env("RUSTC_WORKSPACE_WRAPPER", "");

@@ -126,7 +126,14 @@ const VERBS: &[Verb] = &[
     },
 ];
 
+#[expect(unsafe_code, reason = "the standard library cannot set the mask")]
+unsafe extern "C" {
+    safe fn umask(mask: u32) -> u32;
+}
+
 fn main() -> ExitCode {
+    // The modes of a release's files must not depend on the user's mask.
+    umask(0o022);
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match dispatch(&arguments) {
         Ok(()) => ExitCode::SUCCESS,

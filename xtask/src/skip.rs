@@ -87,9 +87,13 @@ impl Skipped {
     }
 
     /// Returns the names of the skipped requirements that leave tests or steps of a merge out.
-    pub(crate) fn of_tests(&self) -> Vec<&str> {
-        let rows = self.rows().filter(|(need, ..)| *need != Requirement::Advisories);
-        rows.map(|(_, name, _)| *name).collect()
+    pub(crate) fn of_a_merge(&self) -> impl Iterator<Item = &'static str> {
+        self.rows().filter(|(need, ..)| *need != Requirement::Advisories).map(|(_, name, _)| *name)
+    }
+
+    /// Returns the names of the skipped requirements that leave tests out.
+    pub(crate) fn of_tests(&self) -> impl Iterator<Item = &'static str> {
+        self.rows().filter(|(.., tests)| *tests != "none()").map(|(_, name, _)| *name)
     }
 
     /// Returns a nextest filter for the tests in `chosen` that are not skipped.

@@ -166,13 +166,16 @@ fn a_script_with_a_key_takes_only_what_that_key_has_signed() -> Result<()> {
         assert!(output.contains(reason), "{arguments}: {output}");
     }
     machine.has_only(&before)?;
+    let keyless = format!("{INSTALL} --no-start");
     for (command, is_verified) in [
+        (keyless.as_str(), false),
+        (&format!("{keyless} --public-key /srv/release.pub"), true),
         (signed, true),
-        (&format!("{INSTALL} --no-start --public-key /srv/release.pub"), true),
-        (&format!("{INSTALL} --no-start"), false),
     ] {
         let output = machine.shell(&format!("{command} 2>&1"))?;
         assert_eq!(!output.contains("no key vouches"), is_verified, "{output}");
     }
+    let output = failure(&machine, &format!("{keyless} --from /srv/forged/k.tar.gz"))?;
+    assert!(output.contains("not signed by the key in /usr/local/share/kontiki"), "{output}");
     Ok(())
 }

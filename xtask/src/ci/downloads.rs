@@ -2,13 +2,14 @@
 
 use std::{
     fs,
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Command,
 };
 
 use anyhow::{Result, ensure};
 
-use super::{chaos, full::Run};
+use super::{chaos, full::Run, ledger};
 use crate::{
     arch::{Arch, EMULATOR},
     build,
@@ -20,7 +21,7 @@ use crate::{
 const ARCHIVE_BYTES_MAX: u64 = 130_000_000;
 const DOWNLOADS: &str = "downloads";
 /// The binary as it was compiled, without its programs.
-const COMPILED: &str = "compiled";
+pub(super) const COMPILED: &str = "compiled";
 const INSTALLATIONS: &str = "binary(lab) & test(/^release::/)";
 /// The tests that take the binary or the package of release 0.2.0, if there is one.
 const FROM_HOST_PROGRAMS: &str =
@@ -31,19 +32,33 @@ const API: &str = "binary(black_box) & test(/^(grpc|product::(controllers|custom
 
 /// Returns the binary from the archive, with its bundled programs.
 pub(super) fn product(run: &Run<'_>) -> PathBuf {
-    unpacked(run, Arch::HOST).join("bin/kontiki")
+    run.built(unpacked(Arch::HOST))
 }
 
-fn unpacked(run: &Run<'_>, arch: Arch) -> PathBuf {
-    run.built(arch.name())
+pub(super) const fn unpacked(arch: Arch) -> &'static str {
+    match arch {
+        Arch::Amd64 => "amd64/bin/kontiki",
+        Arch::Arm64 => "arm64/bin/kontiki",
+    }
 }
 
 pub(super) fn build(run: &Run<'_>) -> Result<()> {
+    check_tags(run)?;
     setup::for_builds(run.environment, &[])?;
     let build = if run.is_profile_guided() { pgo::build } else { build::release };
     let binary = build(run.environment)?;
     fs::create_dir_all(run.built(""))?;
     fs::copy(binary, run.built(COMPILED))?;
+    Ok(())
+}
+
+fn check_tags(run: &Run<'_>) -> Result<()> {
+    const TAG: &str = concat!("v", env!("CARGO_PKG_VERSION"));
+    let mut git = Command::new("git");
+    git.args(["tag", "--points-at=HEAD", "--list", "v*"]).current_dir(&run.environment.root);
+    for tag in capture(&mut git)?.lines() {
+        ensure!(tag == TAG, "this commit has the tag {tag}, but is {TAG}; change one of them");
+    }
     Ok(())
 }
 
@@ -53,7 +68,7 @@ pub(super) fn files(run: &Run<'_>) -> Result<()> {
 
 pub(super) fn arm64_files(run: &Run<'_>) -> Result<()> {
     // On arm64, the files that the other stages test must not be replaced.
-    if !Arch::Arm64.is_foreign() {
+    if !Arch::Arm64.is_foreign() && product(run).exists() {
         return Ok(());
     }
     setup::for_builds(run.environment, &[])?;
@@ -71,10 +86,13 @@ fn make(run: &Run<'_>, arch: Arch, binary: &Path) -> Result<()> {
          in Cargo.toml's profile.release.package",
         archive.display()
     );
-    let directory = unpacked(run, arch);
+    let latest = run.environment.target.join(ledger::FOLDER).join(DOWNLOADS);
+    let _ = fs::remove_file(&latest);
+    symlink(run.built(DOWNLOADS), latest)?;
+    let directory = run.built(arch.name());
     fs::create_dir_all(&directory)?;
     let mut tar = Command::new("tar");
-    tar.args(["--extract", "--strip-components=1", "--file"]).arg(archive);
+    tar.args(["--extract", "--touch", "--strip-components=1", "--file"]).arg(archive);
     capture(tar.current_dir(directory)).map(drop)
 }
 
@@ -108,7 +126,7 @@ pub(super) fn virtual_machines(run: &Run<'_>) -> Result<()> {
 }
 
 pub(super) fn arm64_api(run: &Run<'_>) -> Result<()> {
-    let mut binary = unpacked(run, Arch::Arm64).join("bin/kontiki");
+    let mut binary = run.built(unpacked(Arch::Arm64));
     if Arch::Arm64.is_foreign() {
         // A wrapper script is used, because registering QEMU with `binfmt_misc` would affect the
         // whole machine.

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 
 use super::{
-    ledger::{Ledger, Outcome},
+    ledger::{self, Ledger, Outcome, stamp},
     stages::STAGES,
 };
 use crate::{
@@ -24,6 +24,8 @@ pub(super) struct Stage {
     pub(super) name: &'static str,
     /// The stage whose files this one uses.
     pub(super) after: Option<&'static str>,
+    /// The file that it builds for later stages.
+    pub(super) makes: Option<&'static str>,
     /// What has to be in the folder of `--given`.
     pub(super) given: &'static [&'static str],
     /// Skipping this leaves the whole stage out.
@@ -34,11 +36,23 @@ pub(super) struct Stage {
 
 impl Stage {
     pub(super) const fn new(name: &'static str, run: fn(&Run<'_>) -> Result<()>) -> Stage {
-        Stage { name, after: None, given: &[], needs: None, reads_documents: false, run }
+        Stage {
+            name,
+            after: None,
+            makes: None,
+            given: &[],
+            needs: None,
+            reads_documents: false,
+            run,
+        }
     }
 
     pub(super) const fn after(self, earlier: &'static str) -> Stage {
         Stage { after: Some(earlier), ..self }
+    }
+
+    pub(super) const fn makes(self, file: &'static str) -> Stage {
+        Stage { makes: Some(file), ..self }
     }
 
     pub(super) const fn given(self, given: &'static [&'static str]) -> Stage {
@@ -83,6 +97,10 @@ impl Options {
         Ok(options)
     }
 
+    fn build(&self) -> &'static str {
+        if self.pgo { "pgo" } else { "plain" }
+    }
+
     fn wants(&self, stage: &Stage) -> bool {
         self.chosen.is_empty() || self.chosen.iter().any(|name| name == stage.name)
     }
@@ -114,6 +132,7 @@ pub(super) fn run(
     );
     let run = Run::new(environment, skipped, STAGES, arguments)?;
     if !run.options.only_table {
+        let _lock = ledger::lock(environment)?;
         run.go_on()?;
     }
     write!(std::io::stdout(), "\n{}\n{}", run.title()?, run.table()?)?;
@@ -128,7 +147,8 @@ impl<'a> Run<'a> {
         arguments: &[String],
     ) -> Result<Run<'a>> {
         let options = Options::parse(arguments, stages)?;
-        Ok(Run { environment, skipped, options, stages, ledger: Ledger::open(environment)? })
+        let ledger = Ledger::open(environment, options.build())?;
+        Ok(Run { environment, skipped, options, stages, ledger })
     }
 
     pub(super) fn is_profile_guided(&self) -> bool {
@@ -137,7 +157,7 @@ impl<'a> Run<'a> {
 
     /// Returns the path of something that a stage builds for later ones.
     pub(super) fn built(&self, name: &str) -> PathBuf {
-        self.ledger.directory().join(if self.options.pgo { "pgo" } else { "plain" }).join(name)
+        self.ledger.directory.join(name)
     }
 
     pub(super) fn given(&self, name: &str) -> Result<PathBuf> {
@@ -155,17 +175,14 @@ impl<'a> Run<'a> {
 
     /// Runs a stage if that is due, after the one that it depends on. Returns whether it has passed.
     fn reach(&self, stage: &Stage, tried: &mut Vec<&str>) -> Result<bool> {
-        let has_passed = match self.state(stage)? {
-            State::LeftOut(_) => return Ok(false),
-            State::Open => false,
-            State::Ended(outcome) => outcome.has_passed,
-        };
+        let is_due = !tried.contains(&stage.name) && self.reason_to_leave_out(stage).is_none();
+        tried.push(stage.name);
+        let has_passed = self.has_passed(stage)?;
         let is_repeated = self.options.again && self.options.wants(stage);
-        if tried.contains(&stage.name) || (has_passed && !is_repeated) {
+        if !is_due || (has_passed && !is_repeated) {
             return Ok(has_passed);
         }
-        tried.push(stage.name);
-        if let Some(earlier) = self.stages.iter().find(|other| Some(other.name) == stage.after)
+        if let Some(earlier) = self.earlier(stage)
             && !self.reach(earlier, tried)?
         {
             return Ok(false);
@@ -180,26 +197,53 @@ impl<'a> Run<'a> {
         Ok(outcome.has_passed)
     }
 
-    fn state(&self, stage: &Stage) -> Result<State> {
-        if stage.needs.is_some_and(|need| self.skipped.has(need)) {
-            return Ok(State::LeftOut("skipped as asked".to_owned()));
-        }
-        if let Some(missing) = stage.given.iter().find_map(|name| self.given(name).err()) {
-            return Ok(State::LeftOut(missing.to_string()));
-        }
-        Ok(self.ledger.read(stage.name, &self.conditions(stage)?).map_or(State::Open, State::Ended))
+    fn earlier(&self, stage: &Stage) -> Option<&Stage> {
+        self.stages.iter().find(|other| Some(other.name) == stage.after)
     }
 
-    /// Describes what the outcome of a stage depends on, besides the files.
+    fn has_passed(&self, stage: &Stage) -> Result<bool> {
+        Ok(matches!(self.state(stage)?, State::Ended(Outcome { has_passed: true, .. })))
+    }
+
+    fn reason_to_leave_out(&self, stage: &Stage) -> Option<String> {
+        if stage.needs.is_some_and(|need| self.skipped.has(need)) {
+            return Some("skipped as asked".to_owned());
+        }
+        stage.given.iter().find_map(|name| self.given(name).err()).map(|error| error.to_string())
+    }
+
+    fn state(&self, stage: &Stage) -> Result<State> {
+        let last = self.ledger.read(stage.name);
+        // Leaving a stage out must not hide that it has failed.
+        if let Some((_, outcome @ Outcome { has_passed: false, .. })) = last {
+            return Ok(State::Ended(outcome));
+        }
+        if let Some(reason) = self.reason_to_leave_out(stage) {
+            return Ok(State::LeftOut(reason));
+        }
+        let Some((conditions, outcome)) = last else { return Ok(State::Open) };
+        let holds = stage.makes.is_none_or(|file| self.built(file).exists())
+            && self.earlier(stage).map_or(Ok(true), |earlier| self.has_passed(earlier))?
+            && conditions == self.conditions(stage)?;
+        Ok(if holds { State::Ended(outcome) } else { State::Open })
+    }
+
+    /// Describes what the outcome of a stage depends on, besides the files of the clone.
     fn conditions(&self, stage: &Stage) -> Result<String> {
-        let given = stage.given.iter().map(|name| self.given(name)).collect::<Result<Vec<_>>>()?;
-        let documents =
-            stage.reads_documents.then(|| self.ledger.digest_of_documents()).transpose()?;
-        let tests = self.skipped.of_tests();
-        Ok(format!(
-            "pgo: {}, skipped: {tests:?}, given: {given:?}, documents: {documents:?}",
-            self.options.pgo
-        ))
+        let mut conditions = Vec::new();
+        for name in stage.given {
+            conditions.push(stamp(&self.given(name)?)?);
+        }
+        if let Some(file) = self.earlier(stage).and_then(|earlier| earlier.makes) {
+            conditions.push(stamp(&self.built(file))?);
+        }
+        if stage.reads_documents {
+            conditions.push(self.ledger.digest_of_documents()?);
+            conditions.extend(self.skipped.of_a_merge().map(str::to_owned));
+        } else if stage.makes.is_none() {
+            conditions.extend(self.skipped.of_tests().map(str::to_owned));
+        }
+        Ok(conditions.join(" "))
     }
 
     fn title(&self) -> Result<String> {
@@ -209,7 +253,8 @@ impl<'a> Run<'a> {
             "" => String::new(),
             names => format!(", without what needs {names}"),
         };
-        Ok(format!("Stages of {}{skipped}\n", capture(&mut git)?.trim()))
+        let commit = capture(&mut git)?;
+        Ok(format!("Stages of {}, {} build{skipped}\n", commit.trim(), self.options.build()))
     }
 
     fn table(&self) -> Result<String> {
@@ -255,11 +300,13 @@ mod tests {
         let visited = fs::read_to_string(target.join("visited")).unwrap_or_default();
         fs::write(target.join("visited"), format!("{visited} {name}"))?;
         ensure!(!target.join(name).exists());
-        Ok(())
+        // The length stands for a time that has changed, whatever the clock's resolution.
+        let made = fs::read_to_string(run.built(name)).unwrap_or_default();
+        Ok(fs::write(run.built(name), made + "more")?)
     }
 
     const FAKES: &[Stage] = &[
-        Stage::new("build", |run| visit(run, "build")),
+        Stage::new("build", |run| visit(run, "build")).makes("build"),
         Stage::new("tests", |run| visit(run, "tests")).after("build"),
         Stage { reads_documents: true, ..Stage::new("book", |run| visit(run, "book")) },
         Stage::new("suite", |run| visit(run, "suite")).after("build").given(&["programs"]),
@@ -297,8 +344,19 @@ mod tests {
         expect("suite", "", false);
         expect("--again tests", "tests", true);
 
-        fs::create_dir(directory.path().join("programs")).unwrap();
-        expect(&format!("--given {}", directory.path().display()), "suite", true);
+        expect("--again build", "build", true);
+        expect("", "tests", true);
+
+        let given = format!("--given {}", directory.path().display());
+        fs::write(directory.path().join("programs"), "first").unwrap();
+        expect(&given, "suite", true);
+        expect(&given, "", true);
+        fs::write(directory.path().join("programs"), "another").unwrap();
+        fs::write(target.join("suite"), "").unwrap();
+        expect(&given, "suite", false);
+        expect("", "", false);
+        fs::remove_file(target.join("suite")).unwrap();
+        expect(&given, "suite", true);
         fs::write(environment.root.join("README.md"), "the results").unwrap();
         expect("", "book", true);
         expect("--pgo build", "build", true);

@@ -11,8 +11,8 @@ use super::{
     linting, suites,
 };
 use crate::{
-    build::Profile, conda, deny, environment::run as run_command, fuzz, s3_servers, setup,
-    skip::Requirement,
+    arch::Arch, build::Profile, conda, deny, environment::run as run_command, fuzz, s3_servers,
+    setup, skip::Requirement,
 };
 
 /// The tests that start `kontiki`, without those that need its failpoints.
@@ -28,8 +28,8 @@ pub(super) const STAGES: &[Stage] = &[
     Stage { needs: Some(Requirement::Advisories), ..Stage::new("advisories", |run| deny::check_advisories(run.environment)) },
     Stage::new("rustdoc", rustdoc),
     Stage::new("fuzzing", fuzzing),
-    Stage::new("build", downloads::build),
-    Stage::new("files", downloads::files).after("build"),
+    Stage::new("build", downloads::build).makes(downloads::COMPILED),
+    Stage::new("files", downloads::files).after("build").makes(downloads::unpacked(Arch::HOST)),
     on_release("black-box", |run| run_command(&mut run.tests(BLACK_BOX)?)),
     on_release("installations", downloads::installations),
     on_release("bundled-programs", |run| run.slow_tests("binary(lab) & test(/^bundle::/)")),
@@ -60,7 +60,7 @@ pub(super) const STAGES: &[Stage] = &[
     on_release("moving", suites::moving).given(&["kubeadm"]),
     Stage::new("moving-kills", suites::kills).given(&["kubeadm"]),
     on_release("virtual-machines", downloads::virtual_machines),
-    Stage::new("arm64-build", downloads::arm64_files),
+    Stage::new("arm64-build", downloads::arm64_files).makes(downloads::unpacked(Arch::Arm64)),
     Stage::new("arm64-api", downloads::arm64_api).after("arm64-build"),
 ];
 

@@ -1,18 +1,25 @@
 //! The bill of materials, in CycloneDX 1.6. It has no time and no serial number, so that two builds
 //! write the same.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::Result;
 
-use super::bundle::{Package, Record};
+use super::bundle::{Package, Record, SOURCE_OF_RUNC, STABLE};
 use crate::{
-    environment::Environment,
+    arch::Arch,
+    environment::{Environment, capture},
     package::{
         copyright::{self, Crate},
         tree::{self, Tree},
     },
 };
+
+/// The number of the release [`STABLE`]. Scanners choose Debian's advisories by it.
+const STABLE_NUMBER: u32 = 13;
 
 /// `programs` are the packages behind the binary's payload, and `base` those that the image adds.
 pub(super) fn write(
@@ -24,7 +31,12 @@ pub(super) fn write(
 ) -> Result<PathBuf> {
     let version = &tree.version;
     let crates = copyright::crates(environment, tree.arch)?;
-    let mut components = Vec::from_iter(crates.iter().map(of_crate));
+    let system = format!(
+        r#"{{"type": "operating-system", "name": "debian", "version": "{STABLE_NUMBER}"}}"#
+    );
+    let mut components = vec![system];
+    components.extend(of_compilers(tree.arch)?);
+    components.extend(crates.iter().map(of_crate));
     components.extend(programs.iter().map(|package| of_package(package, "binary")));
     let is_added = |package: &&Package| programs.iter().all(|other| other.record != package.record);
     components.extend(base.iter().filter(is_added).map(|package| of_package(package, "image")));
@@ -42,6 +54,25 @@ pub(super) fn write(
     Ok(file)
 }
 
+/// Describes the libraries that the machine's compilers link statically.
+fn of_compilers(arch: Arch) -> Result<Vec<String>> {
+    let rustc = capture(Command::new("rustc").arg("--version"))?;
+    let version = rustc.split(' ').nth(1).unwrap_or_default();
+    let mut components = vec![format!("{{{}}}", identity("generic", "rust-std", version, ""))];
+    for name in ["libc6-dev", "libstdc++-12-dev"] {
+        let name = if arch.is_foreign() {
+            format!("{name}-{}-cross", arch.name())
+        } else {
+            name.to_owned()
+        };
+        let mut query = Command::new("dpkg-query");
+        let version = capture(query.args(["--show", "--showformat=${Version}", &name]))?;
+        components
+            .push(format!("{{{}}}", identity("deb/debian", &name, &version, "?distro=debian-12")));
+    }
+    Ok(components)
+}
+
 fn of_crate(Crate { name, version, licence, .. }: &Crate) -> String {
     let fields = identity("cargo", name, version, "");
     if licence.is_empty() {
@@ -54,19 +85,23 @@ fn of_crate(Crate { name, version, licence, .. }: &Crate) -> String {
 
 /// `place` says which file of the release has the package.
 fn of_package(package: &Package, place: &str) -> String {
-    let Record { name, version, arch, built_using, sha256, .. } = &package.record;
-    let debian = |name: &str, version: &str, arch: &str| {
-        identity("deb/debian", name, version, &format!("?arch={arch}&distro={}", package.suite))
+    let Record { name, version, arch, source, built_using, sha256, .. } = &package.record;
+    let release = STABLE_NUMBER + u32::from(package.suite != STABLE);
+    let debian = |name: &str, version: &str, arch: &str, source: &str| {
+        let qualifiers = format!("?arch={arch}&distro=debian-{release}&upstream={source}");
+        identity("deb/debian", name, version, &qualifiers)
     };
     let compiled_in = built_using
         .iter()
-        .map(|(name, version)| format!("{{{}}}", debian(name, version, "source")));
+        .map(|(name, version)| format!("{{{}}}", debian(name, version, "source", name)));
+    // Readers look for the program, which is compiled from that package.
+    let name = if name == SOURCE_OF_RUNC { &source.0 } else { name };
     format!(
         r#"{{{}, "hashes": [{{"alg": "SHA-256", "content": "{sha256}"}}],
   "externalReferences": [{{"type": "source-distribution", "url": "{}"}}],
   "properties": [{{"name": "kontiki:place", "value": "{place}"}}],
   "components": [{}]}}"#,
-        debian(name, version, arch),
+        debian(name, version, arch, &source.0),
         package.address_of_sources(),
         Vec::from_iter(compiled_in).join(",\n    ")
     )
@@ -93,8 +128,8 @@ mod tests {
         let text =
             of_package(&Package { record, suite: "forky", licence: String::new() }, "binary");
         for expected in [
-            "\"pkg:deb/debian/containerd@2.1%2Bds1-5?arch=arm64&distro=forky\"",
-            "\"pkg:deb/debian/golang-1.26@1.26.5-1?arch=source&distro=forky\"",
+            "\"pkg:deb/debian/containerd@2.1%2Bds1-5?arch=arm64&distro=debian-14&upstream=containerd\"",
+            "\"pkg:deb/debian/golang-1.26@1.26.5-1?arch=source&distro=debian-14&upstream=golang-1.26\"",
             "\"https://snapshot.debian.org/package/containerd/2.1%2Bds1-5/\"",
         ] {
             assert!(text.contains(expected), "{text}");

@@ -16,7 +16,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-pub(crate) use self::{debian::Record, licences::Package};
+pub(crate) use self::{debian::Record, licences::Package, runc::PACKAGE as SOURCE_OF_RUNC};
 use self::{elf::LinkRequirements, lock::Archive};
 use crate::{
     arch::Arch,
@@ -29,7 +29,7 @@ const TOOLS: &[packages::Package] = &[
     ("zstd", "compressing the bundled programs"),
 ];
 
-const STABLE: &str = "trixie";
+pub(crate) const STABLE: &str = "trixie";
 /// Debian's next release follows upstream, whereas [`STABLE`] has a containerd and a runc that
 /// upstream no longer maintains.
 const TESTING: &str = "forky";

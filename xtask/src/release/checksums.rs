@@ -38,6 +38,10 @@ pub(super) fn write(output: &Path, version: &str) -> Result<()> {
         }
     }
     names.sort();
+    write_sums(output, names.iter().map(String::as_str))
+}
+
+fn write_sums<'a>(output: &Path, names: impl Iterator<Item = &'a str>) -> Result<()> {
     let sums = capture(Command::new("sha256sum").args(names).current_dir(output))?;
     tree::write(&output.join(SUMS), &sums)
 }
@@ -70,10 +74,10 @@ fn sign_with(key: &Path, output: &Path) -> Result<()> {
     // A key of another kind must not end up in the script.
     signature(&output.join(SUMS), Path::new("/dev/null"))?;
     let script = fs::read_to_string(output.join(SCRIPT))?;
-    let version = script.lines().find_map(|line| line.strip_prefix("VERSION="));
-    let version = version.with_context(|| format!("{SCRIPT} has no version"))?;
     tree::write_script(&output.join(SCRIPT), &with_signer(&script, public_key.trim())?)?;
-    write(output, version)?;
+    // Only the files that were checked above are signed, whatever else the folder has.
+    let sums = fs::read_to_string(output.join(SUMS))?;
+    write_sums(output, sums.lines().filter_map(|line| Some(line.split_once("  ")?.1)))?;
     tree::write(&output.join(PUBLIC_KEY), &public_key)?;
     signature(&output.join(SUMS), &output.join(SIGNATURE)).map(drop)
 }
@@ -120,6 +124,7 @@ mod tests {
         assert!(error.ends_with("take a key for ECDSA or RSA"), "{error}");
         assert_eq!(fs::read_to_string(at(SCRIPT)).unwrap(), script);
 
+        fs::write(at("kontiki_1.2.3_arm64.deb"), "not listed").unwrap();
         for _ in ["first key", "second key"] {
             shell("openssl genpkey -algorithm EC -pkeyopt group:P-256 -out key").unwrap();
             sign_with(&at("key"), output.path()).unwrap();

@@ -19,10 +19,11 @@ use crate::{
 
 pub(super) const COMPILER: &str = "golang-1.26-go";
 const GO_ROOT: &str = "usr/lib/go-1.26";
+pub(crate) const PACKAGE: &str = "golang-github-opencontainers-runc-dev";
 const MODULE: &str = "github.com/opencontainers/runc";
 /// runc, Go's standard library, and the modules that runc imports.
 const SOURCES: [&str; 22] = [
-    "golang-github-opencontainers-runc-dev",
+    PACKAGE,
     "golang-1.26-src",
     "golang-dbus-dev",
     "golang-github-checkpoint-restore-go-criu-dev",
@@ -47,12 +48,9 @@ const SOURCES: [&str; 22] = [
 ];
 const LIBRARIES: [&str; 2] = ["libc6-dev", "libseccomp-dev"];
 /// Without `netgo` and `osusergo`, a static glibc would load the host's modules for names.
-const FLAGS: [&str; 4] = [
-    "-trimpath",
-    "-buildmode=pie",
-    "-tags=seccomp,urfave_cli_no_docs,netgo,osusergo",
-    "-ldflags=-s -w -buildid= -linkmode=external -extldflags=-static-pie",
-];
+const FLAGS: [&str; 3] =
+    ["-trimpath", "-buildmode=pie", "-tags=seccomp,urfave_cli_no_docs,netgo,osusergo"];
+const LINKER_FLAGS: &str = "-s -w -buildid= -linkmode=external -extldflags=-static-pie";
 
 /// Returns the suite and name of each package that is compiled into runc.
 pub(super) fn inputs() -> impl Iterator<Item = (&'static str, &'static str)> {
@@ -70,17 +68,18 @@ pub(super) fn build(archive: &Archive, arch: Arch) -> Result<PathBuf> {
     let root = cache.scratch()?;
     let sums = Vec::from_iter(records.iter().map(|record| &record.sha256));
     let c_compiler = capture(arch.tool("gcc").arg("--version"))?;
-    fs::write(root.join("recipe"), format!("{sums:?} {FLAGS:?} {c_compiler}"))?;
+    fs::write(root.join("recipe"), format!("{sums:?} {FLAGS:?} {LINKER_FLAGS} {c_compiler}"))?;
     let program = cache.directory.join(format!("{}.runc", sha256(&root.join("recipe"))?));
     if !program.exists() {
         say(&format!("compiling runc for {}", arch.name()));
         records.iter().try_for_each(|record| cache.unpack(record, &root))?;
-        fs::rename(compile(&root, arch)?, &program)?;
+        let version = &archive.suite(TESTING, arch)?.take(PACKAGE)?.version;
+        fs::rename(compile(&root, arch, version)?, &program)?;
     }
     Ok(program)
 }
 
-fn compile(root: &Path, arch: Arch) -> Result<PathBuf> {
+fn compile(root: &Path, arch: Arch, version: &str) -> Result<PathBuf> {
     // The other headers there belong to a glibc that the machine's compiler does not know.
     let headers = root.join("headers");
     fs::create_dir(&headers)?;
@@ -103,6 +102,11 @@ fn compile(root: &Path, arch: Arch) -> Result<PathBuf> {
     ]);
     go.env("CC", arch.tool("gcc").get_program());
     go.env("GOPATH", root.join("usr/share/gocode")).env("GOCACHE", root.join("compiled"));
-    capture(go.arg("build").args(FLAGS).arg("-o").arg(&output).arg(MODULE))?;
+    // Debian's revision tells a patched runc from the one before.
+    let revision = version.trim_start_matches(|sign: char| sign.is_ascii_digit() || sign == '.');
+    go.arg("build")
+        .args(FLAGS)
+        .arg(format!("-ldflags={LINKER_FLAGS} -X main.extraVersion={revision}"));
+    capture(go.arg("-o").arg(&output).arg(MODULE))?;
     Ok(output)
 }
