@@ -13,7 +13,7 @@ const OBJECTS: &str = "
 apiVersion: v1
 kind: PersistentVolume
 metadata:
-  name: pvc-@NAME@
+  name: @VOLUME@
   annotations: {pv.kubernetes.io/provisioned-by: rancher.io/local-path}
 spec:
   accessModes: [ReadWriteOnce]
@@ -33,7 +33,7 @@ spec:
   accessModes: [ReadWriteOnce]
   resources: {requests: {storage: 8Mi}}
   storageClassName: local-path
-  volumeName: pvc-@NAME@
+  volumeName: @VOLUME@
 ";
 const RECORD: &str =
     "{apiVersion: v1, kind: ConfigMap, metadata: {name: kontiki-import, namespace: kube-system}}";
@@ -49,10 +49,16 @@ pub(super) fn database_in_folder<'a>(
     Database::create(stage, namespace, mebibytes)
 }
 
+/// Returns a name of the form that provisioners give.
+fn volume_of(namespace: &str) -> String {
+    namespace.bytes().fold("pvc-".to_owned(), |name, byte| format!("{name}{byte:x}"))
+}
+
 fn claim_in_folder(stage: &Stage, namespace: &str, kind: &str) -> Result<()> {
     let folder = format!("{FOLDERS}/{namespace}");
     stage.host("w1")?.run(&["mkdir", "-p", "-m", "777", &folder])?;
     let objects = OBJECTS.replace("@NAME@", namespace).replace("@KIND@", kind);
+    let objects = objects.replace("@VOLUME@", &volume_of(namespace));
     stage.cluster.apply(&objects.replace("@FOLDER@", &folder))?;
     Ok(())
 }
@@ -76,7 +82,7 @@ pub(super) fn adopted_database(stage: &Stage) -> Result<Database<'_>> {
     stage.refuses(ADOPT, "kontiki import finish")?;
     stage.kontiki("delete configmap kontiki-import -n kube-system")?;
     stage.with_full_disk("w1", || stage.refuses(ADOPT, "not enough space"))?;
-    let refused = stage.get("pv pvc-shop")?;
+    let refused = stage.get(&format!("pv {}", volume_of("shop")))?;
     ensure!(refused["spec"]["hostPath"]["path"] == folder.as_str(), "{refused}");
     ensure!(pod()? == first_pod, "a refusal has restarted the pod");
 

@@ -7,6 +7,7 @@ pub(crate) mod checks;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, Node, PersistentVolume, Pod};
 use kontiki_api::{
     Object, PodReferences,
@@ -32,6 +33,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(300);
 pub(crate) struct Adoption {
     #[serde(flatten)]
     pub folder: Folder,
+    /// It tells attempts apart, since a restored store repeats resource versions.
+    #[serde(default)]
+    pub began: Timestamp,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_be_empty: bool,
     /// The size of the files as the node has last reported it, once the copy is complete.
@@ -57,10 +61,17 @@ pub(crate) fn adopted(
     volume: &PersistentVolume,
     nodes: &[Node],
     may_be_empty: bool,
+    began: Timestamp,
 ) -> Result<PersistentVolume> {
     let spec = volume.spec.clone().unwrap_or_default();
     ensure!(!volume.is_deleting(), "it is being deleted");
     ensure!(objects::volume_mode(volume) == "Filesystem", "it is a block device");
+    // Nodes tell their images from other programs' files by this form.
+    let uid = volume.name().strip_prefix("pvc-").filter(|uid| !uid.is_empty());
+    ensure!(
+        uid.is_some_and(|uid| uid.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')),
+        "no provisioner has named it pvc-UID; copy its files into a new claim of the class local"
+    );
     let (path, host_path_type) = match (spec.local, spec.host_path) {
         (Some(local), _) => (local.path, None),
         (None, Some(host)) => (host.path, Some(host.type_.unwrap_or_default())),
@@ -76,7 +87,7 @@ pub(crate) fn adopted(
     objects::check_ready(node)?;
     let provisioner = volume.annotation(PROVISIONED_BY).map(str::to_owned);
     let folder = Folder { node: node.name().to_owned(), path, host_path_type, provisioner };
-    let adoption = Adoption { folder, may_be_empty, copied_bytes: None };
+    let adoption = Adoption { folder, began, may_be_empty, copied_bytes: None };
     let attempt = volume.metadata.resource_version.as_deref().unwrap_or_default().parse()?;
 
     let mut adopted = volume.clone();
@@ -161,7 +172,7 @@ mod tests {
             json!({"hostPath": {"path": "/old", "type": "DirectoryOrCreate"}}),
         ] {
             let before = volume(spec, &["n2"]);
-            let mut after = adopted(&before, &nodes(), true).unwrap();
+            let mut after = adopted(&before, &nodes(), true, Timestamp::UNIX_EPOCH).unwrap();
             assert_eq!(objects::node_of(&after), Some("n2"));
             assert_eq!(after.annotation(SOURCE), Some(r#"{"folder":7}"#));
             assert_eq!(after.to_value()["spec"]["local"]["path"], "/data/pvc-1");
@@ -181,8 +192,18 @@ mod tests {
             (json!({"local": {"path": "/dev/sdb"}, "volumeMode": "Block"}), &["n1"], "block"),
             (json!({"nfs": {"server": "a", "path": "/b"}}), &["n1"], "neither"),
         ] {
-            let error = adopted(&volume(spec, selected), &nodes(), false).unwrap_err().to_string();
+            let error = adopted(&volume(spec, selected), &nodes(), false, Timestamp::UNIX_EPOCH)
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn a_volume_with_a_name_of_its_own_is_refused() {
+        let mut named = volume(json!({"local": {"path": "/old"}}), &["n2"]);
+        named.metadata.name = Some("pvc-static".to_owned());
+        let error = adopted(&named, &nodes(), false, Timestamp::UNIX_EPOCH).unwrap_err();
+        assert!(error.to_string().contains("pvc-UID"), "{error}");
     }
 }

@@ -26,7 +26,7 @@ pub(crate) async fn remember(
     let Some(Folder { path, .. }) = folder.filter(|folder: &Folder| folder.node == node) else {
         return Ok(());
     };
-    let mark = mark(directory, volume, &path);
+    let mark = mark(directory, volume.name(), Path::new(&path));
     let directory = directory.to_owned();
     in_background(move || {
         if mark.try_exists()? {
@@ -48,17 +48,26 @@ pub(crate) async fn refuse(directory: &Path, volume: &PersistentVolume) -> Resul
     let Some(folder) = host_path.or(spec.and_then(|spec| Some(&spec.local.as_ref()?.path))) else {
         return Ok(());
     };
+    refuse_folder(directory, volume.name(), Path::new(folder)).await
+}
+
+/// Fails if the volume of this name was adopted from the folder.
+pub(crate) async fn refuse_folder(
+    directory: &Path,
+    volume: &str,
+    folder: &Path,
+) -> Result<(), Error> {
     let mark = mark(directory, volume, folder);
     // A disk of volumes that cannot be read must not stop the pods of other folders.
     if !tokio::fs::try_exists(&mark).await.unwrap_or(false) {
         return Ok(());
     }
-    let image = directory.join(format!("{}.img", volume.name()));
+    let image = directory.join(format!("{volume}.img"));
     Err(Error::OutdatedFolder { folder: folder.into(), image, mark })
 }
 
-fn mark(directory: &Path, volume: &PersistentVolume, folder: &str) -> PathBuf {
-    directory.join("adopted").join(sha256_hex(format!("{} {folder}", volume.name())))
+fn mark(directory: &Path, volume: &str, folder: &Path) -> PathBuf {
+    directory.join("adopted").join(sha256_hex(format!("{volume} {}", folder.display())))
 }
 
 #[cfg(test)]

@@ -61,9 +61,15 @@ pub(crate) fn no_other_writer(folder: &Folder, pods: &[Pod]) -> Result<()> {
 }
 
 /// Fails if the later pods of a CronJob could write files of the folder.
-pub(crate) fn no_scheduled_writer(folder: &Folder, cron_job: &CronJob) -> Result<()> {
+pub(crate) fn no_scheduled_writer(folder: &Folder, node: &Node, cron_job: &CronJob) -> Result<()> {
     let job = cron_job.spec.job_template.spec.as_ref();
-    let spec = job.and_then(|job| job.template.spec.clone());
+    let labels = node.metadata.labels.as_ref();
+    let may_run_there = |spec: &PodSpec| {
+        let mut wanted = spec.node_selector.iter().flatten();
+        spec.node_name.as_ref().is_none_or(|name| *name == folder.node)
+            && wanted.all(|(key, value)| labels.and_then(|all| all.get(key)) == Some(value))
+    };
+    let spec = job.and_then(|job| job.template.spec.clone()).filter(may_run_there);
     let pod = Pod { metadata: cron_job.metadata.clone(), spec, status: None };
     ensure!(
         no_other_writer(folder, &[pod]).is_ok(),
@@ -123,15 +129,21 @@ mod tests {
 
     #[test]
     fn a_folder_that_a_cron_job_can_write_is_refused() {
-        for (path, is_refused) in [("/srv/db/dumps", true), ("/srv/web", false)] {
+        for (path, node, is_refused) in
+            [("/srv/db/dumps", "n1", true), ("/srv/db", "n2", false), ("/srv/web", "n1", false)]
+        {
             let container =
                 json!({"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
             let volume = json!({"name": "v", "hostPath": {"path": path}});
-            let template = json!({"spec": {"containers": [container], "volumes": [volume]}});
+            let template =
+                json!({"spec": {"nodeName": node, "containers": [container], "volumes": [volume]}});
             let spec =
                 json!({"schedule": "@daily", "jobTemplate": {"spec": {"template": template}}});
             let cron_job = CronJob::from_value(json!({"metadata": {"name": "c"}, "spec": spec}));
-            assert_eq!(no_scheduled_writer(&folder(None), &cron_job.unwrap()).is_err(), is_refused);
+            assert_eq!(
+                no_scheduled_writer(&folder(None), &Node::default(), &cron_job.unwrap()).is_err(),
+                is_refused
+            );
         }
     }
 

@@ -93,7 +93,7 @@ impl Adopt {
         );
         ensure!(!claim.is_deleting(), "its claim is being deleted");
         let nodes = client.list::<Node>(&ListOptions::default()).await?.items;
-        let adopted = adoption::adopted(volume, &nodes, self.allow_empty)?;
+        let adopted = adoption::adopted(volume, &nodes, self.allow_empty, jiff::Timestamp::now())?;
         let folder: Folder = stored(&adopted, ADOPTED_FROM).context("it has no folder")?;
         let node =
             nodes.iter().find(|node| node.name() == folder.node).context("it has no node")?;
@@ -112,7 +112,8 @@ impl Adopt {
                 neighbours.items.chunks(1).map(|pod| checks::no_other_writer(&folder, pod));
             hazards.extend(writers.filter_map(Result::err));
             let cron_jobs = client.list::<CronJob>(&ListOptions::default()).await?.items;
-            let scheduled = cron_jobs.iter().map(|one| checks::no_scheduled_writer(&folder, one));
+            let scheduled =
+                cron_jobs.iter().map(|one| checks::no_scheduled_writer(&folder, node, one));
             hazards.extend(scheduled.filter_map(Result::err));
             hazards.extend(checks::no_new_group(&folder, &users).err());
         }

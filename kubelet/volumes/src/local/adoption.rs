@@ -15,6 +15,7 @@ use std::{
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kontiki_api::Object;
+use kontiki_base::digest::sha256_hex;
 use kontiki_transfer::{
     Message, Progress, Sender,
     state::{ADOPTED_FROM, Folder, SOURCE, Source},
@@ -30,7 +31,7 @@ use super::{
     image::{self, Image},
     plan, space, sync,
 };
-use crate::{VolumeManager, filesystem, in_background, program};
+use crate::{VolumeManager, filesystem, in_background, outdated_folders, program};
 
 /// How often to check whether pods still use the folder, or the kernel the image.
 const UNUSED_INTERVAL: Duration = Duration::from_millis(50);
@@ -39,6 +40,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const OVERHEAD: u64 = 32 << 20;
 /// `mkfs.ext4` makes one inode for this many bytes.
 const BYTES_PER_INODE: u64 = 16 << 10;
+const LABEL_BYTES: usize = 16;
 
 /// Creates `file` as the image of the volume `name`, unless the same attempt has done so before.
 pub(super) async fn run(
@@ -52,11 +54,13 @@ pub(super) async fn run(
     let directory = file.with_file_name("");
     plan::check_path(&volume, &directory).map_err(io::Error::other)?;
     let capacity = plan::image_size(&volume).map_err(io::Error::other)?;
-    let label = format!("{attempt:x}");
+    let label = label_of(&volume);
     if tokio::fs::try_exists(file).await? {
         let file = file.to_owned();
         return in_background(move || check_label(&file, &label)).await;
     }
+
+    outdated_folders::refuse_folder(&directory, name, &folder).await.map_err(io::Error::other)?;
 
     let count = async |earlier: u64| {
         let (progress, latest) = watch::channel(0);
@@ -86,8 +90,8 @@ pub(super) async fn run(
     }
 
     let lock = manager.local_volumes.lock(name).lock_owned().await;
-    let (_, current, _) = request(manager, name).await?;
-    if current != attempt {
+    let (current, ..) = request(manager, name).await?;
+    if label_of(&current) != label {
         return Err(io::Error::other("the adoption has begun again"));
     }
     let file = file.to_owned();
@@ -137,11 +141,17 @@ async fn request(
     found.ok_or_else(|| io::Error::other(format!("volume {name} waits for no folder of this node")))
 }
 
+/// Returns a label for the file system that no other attempt has.
+fn label_of(volume: &PersistentVolume) -> String {
+    let attempt = [SOURCE, ADOPTED_FROM].map(|key| volume.annotation(key).unwrap_or_default());
+    sha256_hex(attempt.concat())[..LABEL_BYTES].to_owned()
+}
+
 /// Fails unless the image has this label. Pods may have changed the folder since another attempt
 /// made the image, or the image since a restored cluster forgot the adoption.
 fn check_label(file: &Path, label: &str) -> io::Result<()> {
     const LABEL_OFFSET: u64 = 1024 + 0x78;
-    let mut found = [0; 16];
+    let mut found = [0; LABEL_BYTES];
     File::open(file)?.read_exact_at(&mut found, LABEL_OFFSET)?;
     if found.split(|byte| *byte == 0).next() == Some(label.as_bytes()) {
         return Ok(());
@@ -168,6 +178,8 @@ async fn measure(
             let reason = format!("{shown} is not a folder, or contains the node's local volumes");
             return Err(io::Error::other(reason));
         }
+        // A write through a mapping changes the file's time only if its page was clean.
+        rustix::fs::syncfs(File::open(&real)?)?;
         tree::measure(&real, &mut |done| advance(&progress, done))
     })
     .await

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
@@ -12,9 +13,14 @@ use kontiki_client::Store;
 use kontiki_kubelet_core::paths::Paths;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::{StorageVolume, records::Record};
 use crate::Error;
+
+/// How long after reading a volume a pod may come to set it up. An old resource version that comes
+/// later is from a restored store.
+const STALE_READ_MAX: Duration = Duration::from_secs(120);
 
 /// Held by the call of a plugin that is running.
 pub(crate) type CallLock = Arc<tokio::sync::Mutex<()>>;
@@ -33,8 +39,9 @@ struct State {
     shared: BTreeMap<String, Shared>,
     /// By pod uid and the volume's name in the pod.
     uses: BTreeMap<(String, String), Use>,
-    /// The last resource version at which a volume was a folder, by the name of an adopted volume.
-    retired: BTreeMap<String, u64>,
+    /// The last resource version at which a volume was a folder, and when that was retired, by the
+    /// name of an adopted volume.
+    retired: BTreeMap<String, (u64, Instant)>,
 }
 
 /// What the pods share that use the same volume.
@@ -82,7 +89,9 @@ impl VolumesInUse {
             return Err(Error::UsedByAnotherPod);
         }
         if let Some(found) = record.volume.persistent_volume()
-            && state.retired.get(found.name()).is_some_and(|last| is_up_to(found, *last))
+            && let Some((last, since)) = state.retired.get(found.name())
+            && since.elapsed() < STALE_READ_MAX
+            && is_up_to(found, *last)
         {
             return Err(Error::NotReady { name: found.name().to_owned() });
         }
@@ -98,7 +107,7 @@ impl VolumesInUse {
             found.is_some_and(|found| one.record.ready.is_some() || is_up_to(found, last))
         });
         if !is_used {
-            state.retired.insert(name.to_owned(), last);
+            state.retired.insert(name.to_owned(), (last, Instant::now()));
         }
         !is_used
     }
@@ -260,8 +269,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_folder_is_retired_after_its_last_pod_and_then_refused() {
+    #[tokio::test(start_paused = true)]
+    async fn a_folder_is_retired_after_its_last_pod_and_then_refused() {
         let read_at = |pod: &str, version: &str| {
             let mut record = record(pod, &[]);
             if let Source::Persistent(found) = &mut record.volume.source {
@@ -277,6 +286,8 @@ mod tests {
         assert!(in_use.retire_folder("pv1", 7));
         assert!(in_use.add(read_at("late", "7")).is_err());
         assert!(in_use.add(read_at("returned", "9")).is_ok());
+        tokio::time::sleep(STALE_READ_MAX).await;
+        assert!(in_use.add(read_at("restored", "7")).is_ok());
     }
 
     #[test]

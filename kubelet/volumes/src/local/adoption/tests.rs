@@ -64,12 +64,24 @@ async fn an_image_has_all_that_its_folder_has() {
     let usage = tree::measure(&folder, &mut |_| Ok(())).unwrap();
     assert_eq!(usage.files, 7);
     assert_eq!(image_size(usage), 33 << 20);
+    let label_at = |began: &str| {
+        let annotations = [(ADOPTED_FROM.to_owned(), began.to_owned())].into();
+        let mut volume = PersistentVolume::default();
+        volume.metadata.annotations = Some(annotations);
+        label_of(&volume)
+    };
+    let label = label_at("before a restore");
     let (progress, done) = watch::channel(0);
-    let filled = fill(&folder, &directory, image_size(usage), "2a", progress).await.unwrap();
+    let filled = fill(&folder, &directory, image_size(usage), &label, progress).await.unwrap();
     assert_eq!(*done.borrow(), usage.bytes);
     assert_eq!(tree::measure(&folder, &mut |_| Ok(())).unwrap(), usage);
-    check_label(filled.path(), "2a").unwrap();
-    assert!(check_label(filled.path(), "2").unwrap_err().to_string().contains("earlier adoption"));
+    check_label(filled.path(), &label).unwrap();
+    assert!(
+        check_label(filled.path(), &label_at("after it"))
+            .unwrap_err()
+            .to_string()
+            .contains("earlier adoption")
+    );
     let mount_point = root.path().join("mounted");
     let image = Image {
         file: filled.path().to_owned(),
