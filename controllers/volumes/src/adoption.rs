@@ -70,7 +70,7 @@ pub(crate) fn adopted(
     let uid = volume.name().strip_prefix("pvc-").filter(|uid| !uid.is_empty());
     ensure!(
         uid.is_some_and(|uid| uid.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')),
-        "no provisioner has named it pvc-UID; copy its files into a new claim of the class local"
+        "its name is not of the form pvc-UID; copy its files into a new claim of the class local"
     );
     let (path, host_path_type) = match (spec.local, spec.host_path) {
         (Some(local), _) => (local.path, None),

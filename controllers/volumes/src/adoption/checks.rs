@@ -66,7 +66,11 @@ pub(crate) fn no_scheduled_writer(folder: &Folder, node: &Node, cron_job: &CronJ
     let labels = node.metadata.labels.as_ref();
     let may_run_there = |spec: &PodSpec| {
         let mut wanted = spec.node_selector.iter().flatten();
+        let affinity = spec.affinity.as_ref().and_then(|all| all.node_affinity.as_ref());
+        let required = affinity
+            .and_then(|one| one.required_during_scheduling_ignored_during_execution.as_ref());
         spec.node_name.as_ref().is_none_or(|name| *name == folder.node)
+            && objects::selects(required, node)
             && wanted.all(|(key, value)| labels.and_then(|all| all.get(key)) == Some(value))
     };
     let spec = job.and_then(|job| job.template.spec.clone()).filter(may_run_there);

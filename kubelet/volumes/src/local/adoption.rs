@@ -178,8 +178,6 @@ async fn measure(
             let reason = format!("{shown} is not a folder, or contains the node's local volumes");
             return Err(io::Error::other(reason));
         }
-        // A write through a mapping changes the file's time only if its page was clean.
-        rustix::fs::syncfs(File::open(&real)?)?;
         tree::measure(&real, &mut |done| advance(&progress, done))
     })
     .await

@@ -1,12 +1,48 @@
-use std::os::unix::{
-    fs::{MetadataExt, PermissionsExt, lchown, symlink},
-    net::UnixListener,
+use std::{
+    io::{Read, Write},
+    os::unix::{
+        fs::{MetadataExt, PermissionsExt, lchown, symlink},
+        net::UnixListener,
+    },
+    process::{Command, Stdio},
 };
 
 use rustix::fs::{XattrFlags, lgetxattr, lsetxattr};
 use walkdir::WalkDir;
 
 use super::*;
+
+/// Maps a file, and writes to it again for each line of its input. The pause outlasts a tick of the
+/// clock that files get their times from.
+const MAPPING_WRITER: &str = "
+import mmap, sys, time
+with open('file', 'w+b') as file:
+    file.truncate(1)
+    page = mmap.mmap(file.fileno(), 1)
+    for _ in sys.stdin:
+        time.sleep(0.05)
+        page[0] += 1
+        print(flush=True)
+";
+
+/// Returns whether a write to a page that was dirty before a copy shows after that copy.
+fn is_mapped_write_seen(folder: &Path, target: &Path) -> bool {
+    fs::create_dir(folder).unwrap();
+    let mut python = Command::new("python3");
+    python.args(["-c", MAPPING_WRITER]).current_dir(folder);
+    let mut writer = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut write = || {
+        writer.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+        writer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    };
+    write();
+    let before = tree::measure(folder, &mut |_| Ok(())).unwrap();
+    tree::copy(folder, target, &mut |_| Ok(())).unwrap();
+    write();
+    let after = tree::measure(folder, &mut |_| Ok(())).unwrap();
+    assert!(writer.wait().unwrap().success());
+    before != after
+}
 
 /// Describes each file of a tree with all that an adoption has to keep.
 fn describe(root: &Path) -> Vec<String> {
@@ -90,7 +126,9 @@ async fn an_image_has_all_that_its_folder_has() {
     };
     image.attach().await.unwrap();
     let copied = describe(&mount_point);
+    let is_seen = is_mapped_write_seen(&mount_point.join("mapped"), &root.path().join("copy"));
     image.detach().await.unwrap();
+    assert!(is_seen);
     assert_eq!(copied, describe(&folder));
     drop(filled);
     sparse.write_all_at(b"DATA", (1 << 20) - 4).unwrap();

@@ -18,7 +18,7 @@ use std::{
 use rustix::{
     fs::{
         AtFlags, CWD, FileType, Mode, OFlags, SeekFrom, Timespec, Timestamps, XattrFlags,
-        lgetxattr, llistxattr, lsetxattr, mknodat, seek, utimensat,
+        lgetxattr, llistxattr, lsetxattr, mknodat, seek, syncfs, utimensat,
     },
     io::Errno,
 };
@@ -36,7 +36,8 @@ const PORTABLE: [&[u8]; 4] = [b"security.", b"system.posix_acl_", b"trusted.", b
 pub(super) struct Usage {
     pub bytes: u64,
     pub files: u64,
-    /// A digest of names, sizes and times of change. Each write and each rename alters it.
+    /// A digest of names, sizes and times of change. Each rename alters it, and each write once
+    /// [`copy`] has read the file.
     pub state: u64,
 }
 
@@ -81,7 +82,13 @@ pub(super) fn measure(root: &Path, report: Report<'_>) -> io::Result<Usage> {
 
 /// Copies what is in `from` into the empty folder `to`, which gets the attributes of `from`.
 pub(super) fn copy(from: &Path, to: &Path, report: Report<'_>) -> io::Result<()> {
-    let mut copier = Copier { linked: HashMap::new(), buffer: vec![0; PIECE], done: 0, report };
+    let mut copier = Copier {
+        linked: HashMap::new(),
+        synced: HashSet::new(),
+        buffer: vec![0; PIECE],
+        done: 0,
+        report,
+    };
     // A folder comes after its contents, which would change its time and inherit its ACL.
     for entry in WalkDir::new(from).contents_first(true) {
         let entry = entry?;
@@ -97,6 +104,8 @@ pub(super) fn copy(from: &Path, to: &Path, report: Report<'_>) -> io::Result<()>
 struct Copier<'a> {
     /// The first copy of each file that has several names, by its device and inode.
     linked: HashMap<(u64, u64), PathBuf>,
+    /// The devices whose file systems were synced.
+    synced: HashSet<u64>,
     buffer: Vec<u8>,
     done: u64,
     report: Report<'a>,
@@ -119,7 +128,12 @@ impl Copier<'_> {
             }
         }
         if found.is_file() {
-            self.contents(&open(source)?, &File::create_new(target)?, found.len())?;
+            let file = open(source)?;
+            // A write through a mapping changes the file's time only if its page was clean.
+            if self.synced.insert(found.dev()) {
+                syncfs(&file)?;
+            }
+            self.contents(&file, &File::create_new(target)?, found.len())?;
         } else if found.is_symlink() {
             symlink(fs::read_link(source)?, target)?;
         } else {
