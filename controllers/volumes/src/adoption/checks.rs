@@ -65,12 +65,14 @@ pub(crate) fn no_scheduled_writer(folder: &Folder, node: &Node, cron_job: &CronJ
     let job = cron_job.spec.job_template.spec.as_ref();
     let labels = node.metadata.labels.as_ref();
     let may_run_there = |spec: &PodSpec| {
+        if let Some(name) = spec.node_name.as_ref().filter(|name| !name.is_empty()) {
+            return *name == folder.node;
+        }
         let mut wanted = spec.node_selector.iter().flatten();
         let affinity = spec.affinity.as_ref().and_then(|all| all.node_affinity.as_ref());
         let required = affinity
             .and_then(|one| one.required_during_scheduling_ignored_during_execution.as_ref());
-        spec.node_name.as_ref().is_none_or(|name| *name == folder.node)
-            && objects::selects(required, node)
+        objects::selects(required, node)
             && wanted.all(|(key, value)| labels.and_then(|all| all.get(key)) == Some(value))
     };
     let spec = job.and_then(|job| job.template.spec.clone()).filter(may_run_there);
@@ -133,21 +135,32 @@ mod tests {
 
     #[test]
     fn a_folder_that_a_cron_job_can_write_is_refused() {
-        for (path, node, is_refused) in
-            [("/srv/db/dumps", "n1", true), ("/srv/db", "n2", false), ("/srv/web", "n1", false)]
-        {
-            let container =
-                json!({"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
-            let volume = json!({"name": "v", "hostPath": {"path": path}});
-            let template =
-                json!({"spec": {"nodeName": node, "containers": [container], "volumes": [volume]}});
-            let spec =
-                json!({"schedule": "@daily", "jobTemplate": {"spec": {"template": template}}});
-            let cron_job = CronJob::from_value(json!({"metadata": {"name": "c"}, "spec": spec}));
-            assert_eq!(
-                no_scheduled_writer(&folder(None), &Node::default(), &cron_job.unwrap()).is_err(),
-                is_refused
-            );
+        let node = json!({"metadata": {"name": "n1", "labels": {"host": "n1"}}});
+        let node = Node::from_value(node).unwrap();
+        let affinity = |host: &str| {
+            let term =
+                json!({"matchExpressions": [{"key": "host", "operator": "In", "values": [host]}]});
+            let required = json!({"nodeSelectorTerms": [term]});
+            json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}})
+        };
+        for (path, mut pod, is_refused) in [
+            ("/srv/db/dumps", json!({}), true),
+            ("/srv/web", json!({}), false),
+            ("/srv/db", json!({"nodeName": "n2"}), false),
+            ("/srv/db", json!({"nodeSelector": {"host": "n2"}}), false),
+            ("/srv/db", json!({"affinity": affinity("n1")}), true),
+            ("/srv/db", json!({"affinity": affinity("n2")}), false),
+            ("/srv/db", json!({"affinity": affinity("n2"), "nodeName": "n1"}), true),
+        ] {
+            pod["containers"] =
+                json!([{"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]);
+            pod["volumes"] = json!([{"name": "v", "hostPath": {"path": path}}]);
+            let job = json!({"spec": {"template": {"spec": pod}}});
+            let spec = json!({"schedule": "@daily", "jobTemplate": job});
+            let cron_job =
+                CronJob::from_value(json!({"metadata": {"name": "c"}, "spec": spec})).unwrap();
+            let outcome = no_scheduled_writer(&folder(None), &node, &cron_job);
+            assert_eq!(outcome.is_err(), is_refused, "{}", cron_job.to_value());
         }
     }
 
