@@ -81,7 +81,7 @@ async fn the_archive_runs_a_pod_and_is_removed_without_a_trace() -> Result<()> {
     // Under systemd, the install script waits for this line in the output of `kontiki doctor`.
     machine
         .shell("env -i /usr/local/bin/kontiki doctor --only cluster -v | grep -E '^ok +api$'")?;
-    machine.shell("grep -q '^--- runc ' /usr/local/share/doc/kontiki/copyright")?;
+    machine.shell("grep -q '^--- .*-runc-dev ' /usr/local/share/doc/kontiki/copyright")?;
     assert!(machine.shell("sh /mnt/install.sh")?.ends_with("    kontiki upgrade\n"));
 
     let uninstall = "sh /usr/local/share/kontiki/install.sh --uninstall --yes";
