@@ -90,6 +90,8 @@ async fn the_archive_runs_a_pod_and_is_removed_without_a_trace() -> Result<()> {
     machine.shell(uninstall)?;
     // kubectl's cache belongs to the user, not to the installation.
     machine.shell("rm -rf ~/.kube")?;
+    // So does the lab's file of settings, with the folders that it is in.
+    machine.shell("cd /etc; rm kontiki/config.yaml.d/lab.yaml; rmdir -p kontiki/config.yaml.d")?;
     assert_eq!(machine.shell("grep -lE 'containerd|pause|demo-web' /proc/[0-9]*/comm || :")?, "");
     machine.has_only(&before)
 }
