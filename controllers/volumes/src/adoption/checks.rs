@@ -76,7 +76,7 @@ pub(crate) fn no_scheduled_writer(folder: &Folder, node: &Node, cron_job: &CronJ
             && wanted.all(|(key, value)| labels.and_then(|all| all.get(key)) == Some(value))
     };
     let spec = job.and_then(|job| job.template.spec.clone()).filter(may_run_there);
-    let pod = Pod { metadata: cron_job.metadata.clone(), spec, status: None };
+    let pod = Pod { spec, ..Pod::default() };
     ensure!(
         no_other_writer(folder, &[pod]).is_ok(),
         "CronJob {} can write its files through a hostPath, and these writes would be lost; give \
@@ -146,6 +146,7 @@ mod tests {
         for (path, mut pod, is_refused) in [
             ("/srv/db/dumps", json!({}), true),
             ("/srv/web", json!({}), false),
+            ("/srv", json!({}), true),
             ("/srv/db", json!({"nodeName": "n2"}), false),
             ("/srv/db", json!({"nodeSelector": {"host": "n2"}}), false),
             ("/srv/db", json!({"affinity": affinity("n1")}), true),
@@ -158,7 +159,8 @@ mod tests {
             let job = json!({"spec": {"template": {"spec": pod}}});
             let spec = json!({"schedule": "@daily", "jobTemplate": job});
             let cron_job =
-                CronJob::from_value(json!({"metadata": {"name": "c"}, "spec": spec})).unwrap();
+                CronJob::from_value(json!({"metadata": {"name": "helper-pod-c"}, "spec": spec}))
+                    .unwrap();
             let outcome = no_scheduled_writer(&folder(None), &node, &cron_job);
             assert_eq!(outcome.is_err(), is_refused, "{}", cron_job.to_value());
         }
