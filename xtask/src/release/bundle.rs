@@ -31,7 +31,7 @@ const TOOLS: &[packages::Package] = &[
 
 pub(crate) const STABLE: &str = "trixie";
 /// Debian's next release follows upstream, whereas [`STABLE`] has a containerd and a runc that
-/// upstream no longer maintains.
+/// are too old for user namespaces.
 const TESTING: &str = "forky";
 const RUNC: &str = "bin/runc";
 const LOADER: &str = "lib/ld.so";

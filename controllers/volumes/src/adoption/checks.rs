@@ -13,7 +13,8 @@ use kontiki_transfer::state::Folder;
 
 use crate::objects;
 
-/// The beginning of the names of the pods with which local-path makes and deletes folders.
+/// The beginning of the names of the pods with which local-path makes and deletes folders. They
+/// have no owner.
 const HELPER_PREFIX: &str = "helper-pod-";
 
 /// Fails if another volume has files of the folder. Its pods would go on writing the old ones.
@@ -47,6 +48,7 @@ pub(crate) fn no_other_writer(folder: &Folder, pods: &[Pod]) -> Result<()> {
             let Some(host) = volume.and_then(|volume| volume.host_path.as_ref()) else { continue };
             let path = Path::new(&host.path).join(mount.sub_path.as_deref().unwrap_or_default());
             let is_helper = pod.name().starts_with(HELPER_PREFIX)
+                && pod.metadata.owner_references.is_none()
                 && Path::new(&folder.path).parent() == Some(&path);
             ensure!(
                 is_helper || !overlaps(folder, &path),
@@ -131,6 +133,17 @@ mod tests {
 
     fn pod(name: &str, spec: &Value) -> Pod {
         Pod::from_value(json!({"metadata": {"name": name}, "spec": spec.clone()})).unwrap()
+    }
+
+    #[test]
+    fn a_pod_with_an_owner_is_no_helper() {
+        let container = json!({"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]});
+        let volume = json!({"name": "v", "hostPath": {"path": "/srv"}});
+        let mut pods =
+            [pod("helper-pod-1", &json!({"containers": [container], "volumes": [volume]}))];
+        assert!(no_other_writer(&folder(None), &pods).is_ok());
+        pods[0].metadata.owner_references = Some(vec![Default::default()]);
+        assert!(no_other_writer(&folder(None), &pods).is_err());
     }
 
     #[test]
