@@ -18,6 +18,7 @@ use crate::{
         resize_order::{Resizing, after_preceding},
     },
     pod::{
+        admission::{Rejection, os_rejection, placement::Mismatch},
         inbox::{Inbox, Stage},
         resize::{self, Allocation, DEFERRED, INFEASIBLE, PendingResize},
         worker_state::Eviction,
@@ -41,6 +42,12 @@ pub enum Admission {
         reason: String,
         message: String,
     },
+}
+
+impl From<Rejection> for Admission {
+    fn from(Rejection { reason, message }: Rejection) -> Admission {
+        Admission::Rejected { reason: reason.to_owned(), message }
+    }
 }
 
 /// Whether the status of a pod shows that a kubelet has admitted it.
@@ -104,14 +111,23 @@ fn advertised(context: &Context) -> Amounts {
 }
 
 /// Decides whether to admit a pod that is new to this kubelet. A pod that `has_run` under an
-/// earlier kubelet stays, even if the node has less to allocate now.
-pub fn admit(context: &Context, inbox: &Inbox, pod: &Pod, has_run: bool) -> Admission {
+/// earlier kubelet stays, even if the node has less to allocate now, or other labels and taints.
+pub fn admit(
+    context: &Context,
+    inbox: &Inbox,
+    pod: &Pod,
+    has_run: bool,
+    mismatch: Mismatch,
+) -> Admission {
     if !has_run && let Some(message) = context.state.rejection_message(pod) {
         return Admission::Rejected { reason: "Evicted".to_owned(), message };
     }
+    if !has_run && let Some(rejection) = os_rejection(pod) {
+        return rejection.into();
+    }
     let mut waiting = context.waiting_pods.0.lock();
     if !has_run {
-        match make_room(context, pod) {
+        match make_room(context, pod, mismatch) {
             Admission::Admitted => {}
             other => {
                 waiting.insert(pod.uid().to_owned(), Instant::now());
@@ -137,14 +153,18 @@ pub fn admit(context: &Context, inbox: &Inbox, pod: &Pod, has_run: bool) -> Admi
 }
 
 /// Checks that a pod fits, and preempts other pods if it is critical.
-fn make_room(context: &Context, pod: &Pod) -> Admission {
-    let (holders, node) = (holders(context, pod), allocatable(context));
+fn make_room(context: &Context, pod: &Pod, mismatch: Mismatch) -> Admission {
+    let holders = holders(context, pod);
+    let node = allocatable(context);
     let all: Vec<&Pod> = holders.iter().map(|holder| &*holder.pod).collect();
-    if host_ports::are_taken(pod, &all) {
-        let (reason, message) = host_ports::REJECTION;
-        return Admission::Rejected { reason: reason.to_owned(), message: message.to_owned() };
-    }
     let shortages = fit::shortages(pod, &all, &node);
+    // As in Kubernetes, a shortage is named first, unless the pod could preempt others. It must not
+    // preempt them if it cannot run anyway.
+    if (shortages.is_empty() || is_critical(pod))
+        && let Some(rejection) = failed_predicate(pod, &all, mismatch)
+    {
+        return rejection.into();
+    }
     let Some(first) = shortages.first() else { return Admission::Admitted };
     let staying: Vec<&Pod> =
         holders.iter().filter(|holder| !holder.is_leaving).map(|holder| &*holder.pod).collect();
@@ -162,6 +182,16 @@ fn make_room(context: &Context, pod: &Pod) -> Admission {
         }
     }
     Admission::Waiting
+}
+
+/// Returns the first reason for a rejection that is not a shortage, in the order of Kubernetes.
+fn failed_predicate(pod: &Pod, others: &[&Pod], mismatch: Mismatch) -> Option<Rejection> {
+    let port_rejection = || {
+        let (reason, message) = host_ports::REJECTION;
+        host_ports::are_taken(pod, others)
+            .then(|| Rejection { reason, message: message.to_owned() })
+    };
+    mismatch.affinity_rejection().or_else(port_rejection).or_else(|| mismatch.taint_rejection())
 }
 
 /// Releases CPUs and memory of pods whose objects are gone, also of those that an earlier kubelet

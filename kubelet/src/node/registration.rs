@@ -210,6 +210,7 @@ impl NodeStatusUpdater {
                 Some(self.context.node.client.patch::<Node>(&key, patch).await?.object);
         }
         self.has_applied_settings = true;
+        self.context.state.set_applied_labels();
         Ok(())
     }
 

@@ -20,6 +20,7 @@ pub struct NodeState {
     status: StatusTrigger,
     is_new: bool,
     is_runtime_ready: AtomicBool,
+    has_applied_labels: AtomicBool,
     is_shutting_down: AtomicBool,
     pressure: Mutex<Pressure>,
     relisted_at: Mutex<Option<Instant>>,
@@ -42,6 +43,15 @@ impl NodeState {
     pub fn set_runtime_ready(&self) {
         self.is_runtime_ready.store(true, Ordering::SeqCst);
         self.status.request_update();
+    }
+
+    /// Returns whether the configured labels were written to the Node since this kubelet started.
+    pub fn has_applied_labels(&self) -> bool {
+        self.has_applied_labels.load(Ordering::SeqCst)
+    }
+
+    pub(super) fn set_applied_labels(&self) {
+        self.has_applied_labels.store(true, Ordering::SeqCst);
     }
 
     pub fn is_shutting_down(&self) -> bool {

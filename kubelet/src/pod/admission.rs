@@ -1,6 +1,7 @@
 //! Whether this node admits a pod. A pod that needs a feature that the node lacks is rejected
 //! permanently, with the reasons and messages of Kubernetes. Pure.
 
+pub mod placement;
 pub mod sysctl;
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
@@ -45,10 +46,6 @@ pub fn rejection(pod: &Pod, node: &NodeFeatures) -> Option<Rejection> {
             return reject("SysctlForbidden", format!("forbidden sysctl: {problem}"));
         }
     }
-    if spec.os.as_ref().is_some_and(|os| os.name != "linux") {
-        let message = "Failed to admit pod as the OS field doesn't match node OS";
-        return reject("PodOSNotSupported", message.to_owned());
-    }
     if needs_runtime_features(pod) && !node.supplemental_groups_policy {
         let message = "SupplementalGroupsPolicy=Strict is not supported in this node";
         return reject("SupplementalGroupsPolicyNotSupported", message.to_owned());
@@ -56,6 +53,22 @@ pub fn rejection(pod: &Pod, node: &NodeFeatures) -> Option<Rejection> {
     if !node.apparmor && uses_apparmor(pod) {
         let message = "Cannot enforce AppArmor: AppArmor is not enabled on the host";
         return reject("AppArmor", message.to_owned());
+    }
+    None
+}
+
+/// Rejects a pod whose label or field names another operating system.
+pub fn os_rejection(pod: &Pod) -> Option<Rejection> {
+    let reject = |reason, message: &str| Some(Rejection { reason, message: message.to_owned() });
+    let label = pod.metadata.labels.as_ref().and_then(|labels| labels.get("kubernetes.io/os"));
+    if label.is_some_and(|os| os != "linux") {
+        let message =
+            "Failed to admit pod as the `kubernetes.io/os` label doesn't match node label";
+        return reject("PodOSSelectorNodeLabelDoesNotMatch", message);
+    }
+    if pod.pod_spec().os.as_ref().is_some_and(|os| os.name != "linux") {
+        let message = "Failed to admit pod as the OS field doesn't match node OS";
+        return reject("PodOSNotSupported", message);
     }
     None
 }
@@ -100,6 +113,23 @@ mod tests {
     }
 
     #[test]
+    fn pods_for_other_operating_systems_are_rejected() {
+        for (label, field, expected) in [
+            ("linux", "linux", None),
+            ("linux", "windows", Some("PodOSNotSupported")),
+            ("windows", "linux", Some("PodOSSelectorNodeLabelDoesNotMatch")),
+            ("windows", "windows", Some("PodOSSelectorNodeLabelDoesNotMatch")),
+        ] {
+            let pod = kontiki_json::json!({
+                "metadata": {"labels": {"kubernetes.io/os": label}},
+                "spec": {"containers": [], "os": {"name": field}},
+            });
+            let rejection = os_rejection(&Pod::from_value(pod).unwrap());
+            assert_eq!(rejection.map(|rejection| rejection.reason), expected, "{label} {field}");
+        }
+    }
+
+    #[test]
     fn pods_with_unsupported_features_are_rejected() {
         let pod = |more: &str| format!(r#"{{"spec":{{"containers":[{{"name":"c"}}],{more}}}}}"#);
         let security = |more: &str| pod(&format!(r#""securityContext":{{{more}}}"#));
@@ -107,11 +137,6 @@ mod tests {
             |name: &str| security(&format!(r#""sysctls":[{{"name":"{name}","value":"1"}}]"#));
         let no_apparmor = "AppArmor: Cannot enforce AppArmor: AppArmor is not enabled on the host";
         for (pod, expected) in [
-            (pod(r#""os":{"name":"linux"}"#), ""),
-            (
-                pod(r#""os":{"name":"windows"}"#),
-                "PodOSNotSupported: Failed to admit pod as the OS field doesn't match node OS",
-            ),
             (sysctl("net.ipv4.tcp_syncookies"), ""),
             (sysctl("net.core.somaxconn"), ""),
             (

@@ -206,8 +206,8 @@ impl Worker {
         if !self.follow_guard() {
             return NextSync::At(Instant::now() + EXIT_POLL_MAX);
         }
-        if !self.admit(&runtime) {
-            return NextSync::At(Instant::now() + self.context.pod_runtime.resync_interval());
+        if let Some(wait) = self.admit(&runtime).await {
+            return NextSync::At(Instant::now() + wait);
         }
         self.allocate_resize();
         self.runtime_retry.reset();

@@ -1,7 +1,12 @@
 //! What pods get of a node: admission, preemption, exclusive CPUs, soft eviction.
 
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
+use kontiki_client::ObjectKey;
 use kontiki_fake_api::FakeApi;
 use kontiki_json::{Value, json};
 use kontiki_kubelet::node::{
@@ -106,6 +111,81 @@ async fn pods_that_do_not_fit_are_rejected_unless_critical() {
     assert_eq!(failed(&node, &path("idle")).await["reason"], "Preempting");
     assert!(ready(&node.api, &path("kept")).is_some());
     remove(&node, &["kept", "twin", "idle", "large", "third", "critical"]).await;
+    node.assert_nothing_left().await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_pods_that_exclude_the_node_are_rejected_and_admitted_ones_stay() {
+    let mut node = TestNode::start("placement").await;
+    let patch_node = |node: &TestNode, patch: Value| {
+        let key = ObjectKey::new("", "placement");
+        node.api.with(|objects| objects.patch("nodes", &key, &patch)).unwrap();
+    };
+    let selecting = |disk: &str, limits: Value| {
+        let mut spec = spec("1", &limits);
+        spec["nodeSelector"] = json!({ "disk": disk });
+        spec
+    };
+    patch_node(&node, json!({ "metadata": { "labels": { "disk": "ssd" } } }));
+    running(&node, "kept", selecting("ssd", json!({}))).await;
+    let status = failed(&node, &pod(&node, "default", "other", selecting("hdd", json!({})))).await;
+    let message = "Pod was rejected: Predicate NodeAffinity failed: node(s) didn't match Pod's node \
+                   affinity/selector";
+    assert_eq!(status["reason"], "NodeAffinity");
+    assert_eq!(status["message"], message);
+
+    let mut large = selecting("hdd", json!({ "cpu": "1000" }));
+    let status = failed(&node, &pod(&node, "default", "large", large.clone())).await;
+    assert_eq!(status["reason"], "OutOfcpu");
+    large["priority"] = json!(2_000_000_000);
+    let status = failed(&node, &pod(&node, "default", "critical", large.clone())).await;
+    assert_eq!(status["reason"], "NodeAffinity");
+    large["os"] = json!({ "name": "windows" });
+    let status = failed(&node, &pod(&node, "default", "windows", large)).await;
+    assert_eq!(status["reason"], "PodOSNotSupported");
+
+    // One pod runs, one was admitted by another kubelet, and one needs a label of the next start.
+    node.stop_agent().await;
+    let taints = json!([{ "key": "gpu", "effect": "NoExecute" }]);
+    let changes =
+        json!({ "metadata": { "labels": { "disk": null } }, "spec": { "taints": taints } });
+    patch_node(&node, changes);
+    let moved = pod(&node, "default", "moved", selecting("ssd", json!({})));
+    let admitted = json!({ "status": { "startTime": "2026-01-01T00:00:00Z" } });
+    let key = ObjectKey::new("default", "moved");
+    node.api.with(|objects| objects.patch("pods", &key, &admitted)).unwrap();
+    let mut tolerant = selecting("nvme", json!({}));
+    tolerant["tolerations"] = json!([{ "key": "gpu", "operator": "Exists" }]);
+    let early = pod(&node, "default", "early", tolerant.clone());
+    node.options().node_labels.insert("disk".to_owned(), "nvme".to_owned());
+    node.start_agent().await;
+    for path in [moved, early] {
+        node.api.wait("the pod to be ready", |api| ready(api, &path)).await;
+    }
+    let status = failed(&node, &pod(&node, "default", "intolerant", spec("1", &json!({})))).await;
+    assert_eq!(status["reason"], "TaintToleration");
+
+    // The first read of the Node fails, and the second shows a label that the watch has not.
+    let mut current = node.api.get("/api/v1/nodes/placement").unwrap();
+    current["metadata"]["labels"]["disk"] = json!("tape");
+    let has_failed = AtomicBool::new(false);
+    node.api.intercept(move |request, _| {
+        let reads_node = !request.is_write() && request.path == "/api/v1/nodes/placement";
+        reads_node.then(|| {
+            if has_failed.swap(true, Ordering::SeqCst) {
+                Ok(current.clone())
+            } else {
+                Err(kontiki_fake_api::Error::new(403, "Forbidden", "not now"))
+            }
+        })
+    });
+    tolerant["nodeSelector"] = json!({ "disk": "tape" });
+    running(&node, "fresh", tolerant).await;
+    assert!(ready(&node.api, &path("kept")).is_some());
+    let rejected = ["other", "large", "critical", "windows", "intolerant"];
+    remove(&node, &rejected).await;
+    remove(&node, &["kept", "moved", "early", "fresh"]).await;
     node.assert_nothing_left().await;
     node.stop().await;
 }

@@ -17,6 +17,8 @@ const IMPLEMENTED: &str = "implemented by the kubelet";
 /// Sent to the runtime, or the pod is rejected where it is not supported.
 const SENT_OR_REJECTED: &str =
     "sent, or rejected where the runtime or the node does not support it";
+/// A new pod is rejected if the field excludes the node.
+const ADMISSION: &str = "compared with the node at admission";
 /// Not relevant for a kubelet on Linux.
 const NOT_RELEVANT: &str = "not for this kubelet";
 
@@ -99,14 +101,13 @@ fn every_field_of_a_pod_is_accounted_for() {
                 "terminationGracePeriodSeconds",
             ],
         ),
+        (ADMISSION, &["affinity", "nodeSelector", "tolerations"]),
         (SENT_OR_REJECTED, &["hostUsers", "os", "runtimeClassName", "volumes"]),
         (
             NOT_RELEVANT,
             &[
-                "affinity",
                 "automountServiceAccountToken",
                 "nodeName",
-                "nodeSelector",
                 "overhead",
                 "preemptionPolicy",
                 "priority",
@@ -115,7 +116,6 @@ fn every_field_of_a_pod_is_accounted_for() {
                 "schedulingGates",
                 "schedulingGroup",
                 "serviceAccount",
-                "tolerations",
                 "topologySpreadConstraints",
             ],
         ),
