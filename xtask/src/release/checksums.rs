@@ -21,6 +21,10 @@ use crate::{
 const SUMS: &str = "SHA256SUMS";
 const SIGNATURE: &str = "SHA256SUMS.sig";
 const PUBLIC_KEY: &str = "kontiki.pub";
+/// The shortest RSA key that is as strong as SHA-256 and the curve P-256.
+const RSA_BITS_MIN: u32 = 3072;
+/// The curves that are strong enough, and that the OpenSSL of every distribution can verify.
+const CURVES: [&str; 3] = ["P-256", "P-384", "P-521"];
 
 /// Writes checksums for the files of both architectures, which are made one after the other.
 pub(super) fn write(output: &Path, version: &str) -> Result<()> {
@@ -64,14 +68,14 @@ fn sign_with(key: &Path, output: &Path) -> Result<()> {
         .with_context(|| {
             format!("{} has no whole release; run `cargo xtask release`", output.display())
         })?;
-    let public_key = capture(Command::new("openssl").args(["pkey", "-pubout", "-in"]).arg(key))?;
+    let public_key = strong_public_key(key)?;
     let signature = |file: &Path, target: &Path| {
         let mut openssl = Command::new("openssl");
         openssl.args(["dgst", "-sha256", "-sign"]).arg(key).arg("-out").arg(target).arg(file);
         capture(&mut openssl)
             .with_context(|| format!("{} cannot sign; take a key for ECDSA or RSA", key.display()))
     };
-    // A key of another kind must not end up in the script.
+    // A key that cannot sign must not end up in the script.
     signature(&output.join(SUMS), Path::new("/dev/null"))?;
     let script = fs::read_to_string(output.join(SCRIPT))?;
     tree::write_script(&output.join(SCRIPT), &with_signer(&script, public_key.trim())?)?;
@@ -80,6 +84,31 @@ fn sign_with(key: &Path, output: &Path) -> Result<()> {
     write_sums(output, sums.lines().filter_map(|line| Some(line.split_once("  ")?.1)))?;
     tree::write(&output.join(PUBLIC_KEY), &public_key)?;
     signature(&output.join(SUMS), &output.join(SIGNATURE)).map(drop)
+}
+
+/// Returns the public key of a private one in PEM, unless the key is weak or of another kind.
+fn strong_public_key(key: &Path) -> Result<String> {
+    const END: &str = "-----END PUBLIC KEY-----\n";
+    // One call prints both the key and its description, because each call asks for the passphrase.
+    let mut openssl = Command::new("openssl");
+    let output = capture(openssl.args(["pkey", "-pubout", "-text_pub", "-in"]).arg(key))?;
+    let (pem, description) = output.split_once(END).context("openssl prints no public key")?;
+    let field = |name: &str| description.lines().find_map(|line| line.strip_prefix(name));
+    let key = key.display();
+    if field("Modulus:").is_some() {
+        let size = field("Public-Key: (").and_then(|size| size.strip_suffix(" bit)"));
+        let bits: u32 = size.context("openssl prints no size of the key")?.parse()?;
+        ensure!(
+            bits >= RSA_BITS_MIN,
+            "{key} has {bits} bits; take an RSA key of at least {RSA_BITS_MIN}, or the curve P-256"
+        );
+    } else if let Some(curve) = field("NIST CURVE: ").or_else(|| field("ASN1 OID: ")) {
+        let curves = CURVES.join(", ");
+        ensure!(CURVES.contains(&curve), "{key} has the curve {curve}; take one of {curves}");
+    } else {
+        bail!("{key} has neither a named curve nor a modulus; take a key for ECDSA or RSA");
+    }
+    Ok(format!("{pem}{END}"))
 }
 
 /// Returns the install script with this public key in place of any other.
@@ -106,6 +135,38 @@ mod tests {
         let sums = fs::read_to_string(output.path().join(SUMS)).unwrap();
         assert_eq!(sums.lines().map(|line| &line[66..]).collect::<Vec<_>>(), listed);
         assert!(!output.path().join(SIGNATURE).exists());
+    }
+
+    #[test]
+    fn weak_keys_are_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let key = directory.path().join("key");
+        for (algorithm, option, refusal) in [
+            (
+                "RSA",
+                "rsa_keygen_bits:2048",
+                Some("has 2048 bits; take an RSA key of at least 3072"),
+            ),
+            ("RSA", "rsa_keygen_bits:3072", None),
+            ("EC", "group:P-224", Some("has the curve P-224; take one of P-256, P-384, P-521")),
+            ("EC", "group:secp112r1", Some("has the curve secp112r1")),
+            ("EC", "group:P-256", None),
+            ("EC", "group:P-384", None),
+            ("EC", "group:P-521", None),
+        ] {
+            let mut openssl = Command::new("openssl");
+            openssl.args(["genpkey", "-algorithm", algorithm, "-pkeyopt", option, "-out"]);
+            capture(openssl.arg(&key)).unwrap();
+            match (strong_public_key(&key), refusal) {
+                (Ok(pem), None) => {
+                    let mut openssl = Command::new("openssl");
+                    openssl.args(["pkey", "-pubout", "-in"]).arg(&key);
+                    assert_eq!(pem, capture(&mut openssl).unwrap(), "{option}");
+                }
+                (Err(error), Some(text)) => assert!(error.to_string().contains(text), "{error}"),
+                (outcome, _) => panic!("{option}: {outcome:?}"),
+            }
+        }
     }
 
     #[test]
