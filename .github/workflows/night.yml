@@ -25,7 +25,9 @@ jobs:
           - recovery slow-clients volume-data volume-pauses
           - chaos-1 chaos-2 pairs regressions
           - partial-1 partial-2 partial-3 partial-4
-          - virtual-machines
+          - vm-install vm-restarts vm-fencing
+          - vm-faults-1 vm-faults-2 vm-faults-3 vm-faults-4
+          - vm-volumes-1 vm-volumes-2 vm-volumes-3 vm-volumes-4
           - arm64-build arm64-api
     container:
       image: rust:1.100-bookworm

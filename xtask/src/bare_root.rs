@@ -43,9 +43,26 @@ pub(crate) fn ensure(environment: &Environment) -> Result<()> {
     let (mirror, suite) = mirror()?;
     let mut debootstrap = Command::new("debootstrap");
     capture(debootstrap.arg("--variant=minbase").arg(suite).arg(&partial).arg(mirror))?;
-    download_dependencies(&partial)?;
+    download(&partial, &[])?;
     // The rename makes the directory appear whole or not at all.
     fs::rename(&partial, &directory).context("cannot put the bare root in its place")
+}
+
+/// Adds the archives of further packages, for a test that installs the package of another release.
+pub(crate) fn ensure_archives(environment: &Environment, packages: &[&str]) -> Result<()> {
+    ensure(environment)?;
+    let root = environment.cache.join(DIRECTORY);
+    // Archives that are there need no network. Missing ones may have been replaced on the mirror
+    // since the indexes were fetched.
+    download(&root, packages)
+        .or_else(|_| {
+            capture(Command::new("chroot").arg(&root).args(["apt-get", "update"]))?;
+            download(&root, packages)
+        })
+        .with_context(|| {
+            let names = packages.join(", ");
+            format!("cannot download {names}; remove {} to have it made anew", root.display())
+        })
 }
 
 /// Address and suite of the machine's own Debian mirror.
@@ -65,10 +82,11 @@ fn parse_mirror(targets: &str) -> Option<(String, String)> {
     })
 }
 
-fn download_dependencies(root: &Path) -> Result<()> {
+/// Downloads what the package depends on, and `further` packages, without installing them.
+fn download(root: &Path, further: &[&str]) -> Result<()> {
     let mut command = Command::new("chroot");
     command.arg(root).args(["apt-get", "install", "--download-only", "--yes"]);
-    capture(command.arg("--no-install-recommends").args(RUN_DEPENDENCIES)).map(drop)
+    capture(command.arg("--no-install-recommends").args(RUN_DEPENDENCIES).args(further)).map(drop)
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ mod chaos;
 mod downloads;
 mod failures;
 mod full;
+mod guests;
 mod ledger;
 mod stages;
 mod suites;

@@ -1,6 +1,6 @@
 //! Builds and runs the program that tests a release on Debian 13 in QEMU.
 
-use std::process::Command;
+use std::{path::Path, process::Command};
 
 use anyhow::{Result, ensure};
 
@@ -27,7 +27,7 @@ const PACKAGES: &[Package] = &[
 
 /// `cargo xtask test-host [--release DIR] [--keep] [STEP...]`
 pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
-    let mut command = command(environment)?;
+    let mut command = command(environment, &environment.target.join("test-host"))?;
     setup::for_builds(environment, &[])?;
     Profile::Dev.build(environment, &[PROGRAM])?;
     let has = |flag: &str| arguments.iter().any(|word| word.split('=').next() == Some(flag));
@@ -40,13 +40,14 @@ pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()>
     run_command(command.args(arguments))
 }
 
-/// Installs what the program needs, and returns its command.
-pub(crate) fn command(environment: &Environment) -> Result<Command> {
+/// Installs what the program needs, and returns its command. `directory` gets the state and the
+/// journals of the guests.
+pub(crate) fn command(environment: &Environment, directory: &Path) -> Result<Command> {
     ensure!(packages::is_root() && Arch::HOST == Arch::Amd64, "test-host needs root, on amd64");
     packages::ensure(PACKAGES)?;
     kubectl::ensure_installed(environment)?;
     let mut command = Command::new(Profile::Dev.binary(environment, PROGRAM));
     command.arg("--cache").arg(&environment.cache);
-    command.arg("--directory").arg(environment.target.join("test-host"));
+    command.arg("--directory").arg(directory);
     Ok(command)
 }

@@ -3,7 +3,9 @@
 
 mod stage;
 
-use anyhow::{Result, ensure};
+use std::{fs, path::PathBuf};
+
+use anyhow::{Context, Result, ensure};
 use kontiki_lab::cluster::product;
 
 use self::stage::{NODES, Stage};
@@ -20,6 +22,20 @@ const RUNC_OF_SHIM: &str =
     "env $(grep -z ^PATH= /proc/$(pgrep -o containerd-shim)/environ) runc --version | head -1";
 const EXEC: &str = "kontiki kubectl exec data -- /bin/demo-web touch /data/file";
 
+/// Returns a copy of the release's binary that `KONTIKI_BUNDLED_BIN` names, with its programs as they
+/// are. The default is the product, bundled anew.
+fn with_pinned_programs(stage: &Stage) -> Result<PathBuf> {
+    let Some(release) = std::env::var_os("KONTIKI_BUNDLED_BIN") else {
+        return stage.bundled("new", &[]);
+    };
+    // Hosts get hard links, so the file has to be on the lab's file system.
+    let path = stage.cluster.lab().directory().join("new");
+    fs::copy(&release, &path).with_context(|| {
+        format!("KONTIKI_BUNDLED_BIN names {}, which cannot be copied", release.display())
+    })?;
+    Ok(path)
+}
+
 #[test]
 fn upgrade_and_rollback_replace_the_programs_under_running_pods() -> Result<()> {
     Stage::run(|stage| {
@@ -28,7 +44,7 @@ fn upgrade_and_rollback_replace_the_programs_under_running_pods() -> Result<()> 
         stage.form(&[])?;
         let mut pods = stage.pods()?;
         let old_runc = stage.shell("w1", RUNC_OF_SHIM)?;
-        stage.install(&stage.bundled("new", &[])?)?;
+        stage.install(&with_pinned_programs(stage)?)?;
         for (flags, is_old) in [(&[][..], false), (&["--rollback"], true)] {
             stage.upgrade(flags)?;
             for name in NODES {
@@ -57,7 +73,7 @@ fn a_node_keeps_the_containerd_of_its_pods_until_a_reboot() -> Result<()> {
         stage.install(&stage.stripped("old", &old)?)?;
         stage.form(&["--cluster-version=4"])?;
         let mut pods = stage.pods()?;
-        stage.install(&stage.bundled("new", &[])?)?;
+        stage.install(&with_pinned_programs(stage)?)?;
         for flags in [&[][..], &["--rollback"], &[]] {
             stage.upgrade(flags)?;
             assert_eq!(stage.pods()?, pods);
@@ -89,7 +105,7 @@ fn a_node_keeps_the_containerd_of_its_pods_until_a_reboot() -> Result<()> {
 #[test]
 fn a_disk_that_cannot_take_the_programs_is_named_with_the_remedy() -> Result<()> {
     Stage::run(|stage| {
-        stage.install(&stage.bundled("new", &[])?)?;
+        stage.install(&with_pinned_programs(stage)?)?;
         for (options, remedy) in [("noexec", "mounted with noexec"), ("size=20m", "MB on its disk")]
         {
             stage.shell("s1", &format!("mount -t tmpfs -o {options} tmpfs /var/lib/kontiki"))?;

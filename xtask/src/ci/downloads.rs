@@ -12,20 +12,22 @@ use anyhow::{Result, ensure};
 use super::{chaos, full::Run, ledger};
 use crate::{
     arch::{Arch, EMULATOR},
-    build,
+    bare_root, build,
     environment::{capture, run as run_command},
     package::{Effort, tree::write_script},
-    pgo, release, setup, test_host,
+    pgo, release, setup,
 };
 
 const ARCHIVE_BYTES_MAX: u64 = 130_000_000;
-const DOWNLOADS: &str = "downloads";
+pub(super) const DOWNLOADS: &str = "downloads";
 /// The binary as it was compiled, without its programs.
 pub(super) const COMPILED: &str = "compiled";
 const INSTALLATIONS: &str = "binary(lab) & test(/^release::/)";
 /// The tests that take the binary or the package of release 0.2.0, if there is one.
 const FROM_HOST_PROGRAMS: &str =
     "binary(lab) & test(/^(bundle::a_node_keeps|release::a_package_without_programs)/)";
+/// What the package of release 0.2.0 depends on, besides the current dependencies.
+const DEPENDENCIES_OF_0_2: &[&str] = &["conntrack", "iproute2", "iptables"];
 /// The black-box tests of the API that do not put a server under load.
 const API: &str = "binary(black_box) & test(/^(grpc|product::(controllers|custom_scale|informers|\
                    one_server|operator|own_routes|python|three_servers|verbs|volumes))::/)";
@@ -100,8 +102,15 @@ pub(super) fn installations(run: &Run<'_>) -> Result<()> {
     run_command(&mut installing(run, INSTALLATIONS)?)
 }
 
+pub(super) fn bundled_programs(run: &Run<'_>) -> Result<()> {
+    let mut tests = run.tests("binary(lab) & test(/^bundle::/)")?;
+    run_command(tests.arg("--ignore-default-filter").env("KONTIKI_BUNDLED_BIN", product(run)))
+}
+
 pub(super) fn from_release_0_2(run: &Run<'_>) -> Result<()> {
     let mut tests = installing(run, FROM_HOST_PROGRAMS)?;
+    bare_root::ensure_archives(run.environment, DEPENDENCIES_OF_0_2)?;
+    tests.env("KONTIKI_BUNDLED_BIN", product(run));
     tests.env("KONTIKI_OLD_BIN", run.given("0.2.0/kontiki")?);
     run_command(tests.env("KONTIKI_OLD_DEB", run.given("0.2.0/kontiki.deb")?))?;
     chaos::upgrades(run, "0.2.0/kontiki", &["rolling-upgrade", "mixed-releases"])
@@ -118,11 +127,6 @@ fn installing(run: &Run<'_>, filter: &str) -> Result<Command> {
     tests.args(["--ignore-default-filter", "--no-capture"]);
     tests.env("KONTIKI_RELEASE", run.built(DOWNLOADS));
     Ok(tests)
-}
-
-pub(super) fn virtual_machines(run: &Run<'_>) -> Result<()> {
-    run.test_program(test_host::PROGRAM)?;
-    run_command(test_host::command(run.environment)?.arg("--release").arg(run.built(DOWNLOADS)))
 }
 
 pub(super) fn arm64_api(run: &Run<'_>) -> Result<()> {
