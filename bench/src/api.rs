@@ -2,6 +2,7 @@
 
 mod calls;
 mod grpc;
+pub mod peer;
 pub mod servers;
 mod watches;
 

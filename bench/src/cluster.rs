@@ -271,7 +271,7 @@ async fn fill(
     Ok(hollow)
 }
 
-fn leader(cluster: &Cluster) -> Result<String> {
+pub(crate) fn leader(cluster: &Cluster) -> Result<String> {
     let list = cluster.members()?;
     let leader = list["members"]
         .as_array()

@@ -25,7 +25,7 @@ use crate::{
 #[derive(Clone, Debug, clap::Args)]
 pub struct IngressArgs {
     /// The program kontiki-ingress-serve
-    #[arg(long)]
+    #[arg(long, default_value = "kontiki-ingress-serve")]
     pub proxy: PathBuf,
     /// Another build of kontiki-ingress-serve to compare requests with
     #[arg(long)]

@@ -11,7 +11,8 @@
 //! containers. [`addresses`] measures how long an address takes to move to another host, and
 //! [`envtest`] the test suites of operators. [`volumes`] measures snapshots, moves and backups of a
 //! database. [`cluster`] measures servers with thousands of hollow agents, and [`crowd`] a node
-//! with thousands of slow clients.
+//! with thousands of slow clients. [`failover`] measures the loss of the leader, and [`sizing`] small
+//! clusters. [`page`] runs the others and writes their figures into the manual.
 
 pub mod addresses;
 pub mod admission;
@@ -21,6 +22,7 @@ pub mod connection;
 pub mod crowd;
 pub mod custom;
 pub mod envtest;
+pub mod failover;
 mod grpc_framing;
 pub mod idle;
 pub mod ingress;
@@ -30,10 +32,12 @@ pub mod load;
 pub mod node;
 pub mod nodes;
 pub mod objects;
+pub mod page;
 pub mod process;
 pub mod report;
 pub mod schedule;
 pub mod scrape;
+pub mod sizing;
 pub mod store;
 pub mod target;
 pub mod tunnels;

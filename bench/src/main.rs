@@ -13,18 +13,21 @@ use kontiki_bench::{
     addresses::{self, AddressArgs},
     admission::{self, AdmissionArgs},
     api::{
-        self, ApiArgs,
+        self, ApiArgs, peer,
         servers::{self, ServerArgs},
     },
     cluster::{self, ClusterArgs},
     crowd::{self, CrowdArgs},
     custom::{self, CustomArgs},
     envtest::{self, EnvtestArgs},
+    failover::{self, FailoverArgs},
     idle::{self, IdleArgs},
     ingress::{self, IngressArgs},
     node::{self, NodeArgs},
+    page::{self, PageArgs},
     schedule::{self, ScheduleArgs},
     scrape::{self, ScrapeArgs},
+    sizing::{self, SizingArgs},
     store::{self, StoreVerb},
     target::{Target, TargetArgs},
     tunnels::{self, TunnelArgs},
@@ -75,6 +78,8 @@ enum Verb {
     },
     /// The start under envtest, and times and results of Go suites, next to etcd and kube-apiserver
     Envtest(EnvtestArgs),
+    /// How long clients of the API cannot write after the leader has lost power; needs root
+    Failover(FailoverArgs),
     /// What a cluster without pods writes to the device of a server; needs root
     Idle(IdleArgs),
     /// Requests per second, latency and memory of the Ingress compared with nginx and Traefik
@@ -84,6 +89,8 @@ enum Verb {
         #[command(flatten)]
         args: NodeArgs,
     },
+    /// Measures the figures of docs/benchmarks.md, and writes them there; needs root
+    Page(PageArgs),
     /// Pods per second that a scheduler places on nodes without machines
     Schedule {
         #[command(flatten)]
@@ -98,6 +105,8 @@ enum Verb {
         #[command(flatten)]
         args: ScrapeArgs,
     },
+    /// What the hosts of a small cluster need, and the least memory that is enough; needs root
+    Sizing(SizingArgs),
     /// Puts, reads, watches and transactions against stores that speak etcd's API
     Store {
         #[command(subcommand)]
@@ -169,9 +178,10 @@ async fn run(verb: Verb) -> Result<()> {
         Verb::Admission { target, args } => {
             admission::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
         }
-        Verb::Api { target, servers, args } => match servers.kontiki.clone() {
-            Some(program) => servers::run(program, &servers, &args, &name, &tasks).await,
-            None => api::run(&Target::new(&target)?, &args, &name, &tasks).await?.print(),
+        Verb::Api { target, servers, args } => match (servers.kontiki.clone(), &servers.peer) {
+            (Some(program), Some(folder)) => peer::run(program, folder, &args, &tasks).await,
+            (Some(program), None) => servers::run(program, &servers, &args, &name, &tasks).await,
+            (None, _) => api::run(&Target::new(&target)?, &args, &name, &tasks).await?.print(),
         },
         Verb::Custom { target, args } => {
             custom::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
@@ -179,15 +189,18 @@ async fn run(verb: Verb) -> Result<()> {
         Verb::Cluster(args) => cluster::run(args).await,
         Verb::Crowd(args) => crowd::run(args).await,
         Verb::Envtest(args) => envtest::run(&args).await,
+        Verb::Failover(args) => failover::run(args).await,
         Verb::Idle(args) => idle::run(&args).await,
         Verb::Ingress(args) => ingress::run(&args).await,
         Verb::Node { args } => node::run(&args, &tasks).await?.print(),
+        Verb::Page(args) => page::run(&args, &tasks).await,
         Verb::Schedule { target, args } => {
             schedule::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
         }
         Verb::Scrape { target, args } => {
             scrape::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()
         }
+        Verb::Sizing(args) => sizing::run(args).await,
         Verb::Store { verb } => store::run(&verb, &tasks).await,
         Verb::Tunnels { target, args } => {
             tunnels::run(&Target::new(&target)?, &args, &name, &tasks).await?.print()

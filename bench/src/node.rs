@@ -4,7 +4,7 @@
 //! turns with pods that are started by bare calls of the same containerd ([`floor`]).
 
 mod floor;
-mod hosts;
+pub(crate) mod hosts;
 
 use std::{
     path::PathBuf,

@@ -16,13 +16,13 @@ struct Row {
 /// Figures in the order of measurement.
 #[derive(Clone, Debug)]
 pub struct Report {
-    bench: &'static str,
+    bench: String,
     rows: Vec<Row>,
 }
 
 impl Report {
-    pub fn new(bench: &'static str) -> Report {
-        Report { bench, rows: Vec::new() }
+    pub fn new(bench: impl Into<String>) -> Report {
+        Report { bench: bench.into(), rows: Vec::new() }
     }
 
     /// Adds a figure; `unit` ends its key in the JSON (a rate in `/s` becomes `creates_per_s`).
@@ -51,7 +51,7 @@ impl Report {
             let key = if row.unit.starts_with('/') { key.replace("_rate_", "s_per_") } else { key };
             (key.to_lowercase(), json!((row.value * 1000.0).round() / 1000.0))
         });
-        let name = ("bench".to_owned(), json!(self.bench));
+        let name = ("bench".to_owned(), json!(self.bench.clone()));
         Value::Object(std::iter::once(name).chain(entries).collect::<Map>())
     }
 

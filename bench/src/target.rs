@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail};
 use kontiki_base::tls::{self, Identity, Roots};
 use kontiki_client::{Client, ConnectOptions, ServerList};
 use kontiki_kubeconfig::{API_PORT, with_port};
+use kontiki_lab::cluster::Cluster;
 use rustls::ClientConfig;
 
 /// Flags that name a server and our identity.
@@ -61,6 +62,23 @@ impl Target {
         if servers.is_empty() {
             bail!("no server: give --server HOST:PORT");
         }
+        Target::at(&servers, roots, identity)
+    }
+
+    /// Returns the servers of a cluster in the lab, for a thread in the lab's network.
+    pub(crate) fn of_lab(cluster: &Cluster) -> Result<Target> {
+        let (_, roots, identity) = from_kubeconfig(&cluster.admin_kubeconfig()?)?;
+        let address = |name: &String| Ok(cluster.lab().host(name)?.address().to_string());
+        let servers = cluster.servers().iter().map(address).collect::<Result<Vec<_>>>()?;
+        Target::at(&servers, roots, identity)
+    }
+
+    pub(crate) fn of(options: ConnectOptions) -> Result<Target> {
+        let identity = options.identity.context("a client certificate is needed")?;
+        Target::at(&options.servers.servers(), options.roots, identity)
+    }
+
+    fn at(servers: &[String], roots: Roots, identity: Identity) -> Result<Target> {
         let servers = servers.iter().map(|server| with_port(server, API_PORT)).collect();
         let tls = tls::client_config(&roots, Some(&identity), &[b"h2"])?;
         Ok(Target { servers, tls: Arc::new(tls), roots, identity })

@@ -30,6 +30,8 @@ pub struct ControlPlane {
     pub processes: Vec<Child>,
     /// The interval between health checks.
     pub poll: Duration,
+    /// Whether etcd syncs its writes, which it does not under envtest.
+    pub is_durable: bool,
     assets: PathBuf,
     directory: TempDir,
     clients: Authority,
@@ -61,6 +63,7 @@ impl ControlPlane {
         Ok(ControlPlane {
             processes: Vec::new(),
             poll: Duration::from_millis(100),
+            is_durable: false,
             assets: assets.canonicalize().with_context(|| assets.display().to_string())?,
             directory,
             clients,
@@ -71,8 +74,9 @@ impl ControlPlane {
 
     pub async fn start_etcd(&mut self) -> Result<()> {
         let [_, port, peer] = self.ports;
+        let is_unsafe = !self.is_durable;
         let flags = format!(
-            "--data-dir=data --unsafe-no-fsync=true --listen-peer-urls=http://127.0.0.1:{peer} \
+            "--data-dir=data --unsafe-no-fsync={is_unsafe} --listen-peer-urls=http://127.0.0.1:{peer} \
              --listen-client-urls=http://127.0.0.1:{port} \
              --advertise-client-urls=http://127.0.0.1:{port}"
         );
@@ -113,12 +117,17 @@ impl ControlPlane {
     /// Returns a client with a certificate for `group`, or without a certificate if `group` is
     /// `None`.
     pub fn client(&self, group: Option<&str>) -> Result<Client> {
+        Ok(Client::remote(self.connect_options(group)?)?)
+    }
+
+    /// Returns the address and the credentials of [`ControlPlane::client`].
+    pub fn connect_options(&self, group: Option<&str>) -> Result<ConnectOptions> {
         let identity = group.map(|_| self.clients.issue(&CertificateRequest::client("ann", group)));
-        Ok(Client::remote(ConnectOptions {
+        Ok(ConnectOptions {
             servers: ServerList::new(vec![format!("127.0.0.1:{}", self.ports[0])]),
             roots: self.roots.clone(),
             identity: identity.transpose()?,
-        })?)
+        })
     }
 
     /// Returns the log of a program's latest process.

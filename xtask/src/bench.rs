@@ -8,22 +8,35 @@
 //! `kontiki-bench`. Without arguments, the whole report is made against a server of its own: time
 //! to ready, memory when idle, size of the binary, then each generator. Results are lines of JSON
 //! on stdout. With `--pgo` first, the binary of [`pgo`] is measured; `ingress` has no such build.
-//! With `--profiling` first, the profiling binary is measured, which is quick to rebuild.
+//! With `--profiling` first, the profiling binary is measured, which is quick to rebuild. `page`
+//! measures the figures of the manual.
 
 use std::{fs, io::Write, path::Path, process::Command, thread, time::Duration};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 use crate::{
-    build::Profile,
-    environment::{Environment, run as run_command},
+    arch::Arch,
+    build::{self, Profile},
+    environment::{Environment, capture, run as run_command},
+    package::tree::NO_DOCUMENTS,
     packages, pgo,
+    release::bundle,
     server::Server,
     setup,
 };
 
 /// How long a server idles before its memory is read.
 const IDLE: Duration = Duration::from_secs(5);
+/// The packages and programs that the commands of the manual's page need.
+const GENERATORS: &[(&str, &str)] = &[
+    ("kontiki-bench", "kontiki-bench"),
+    ("kontiki-chaos-suite", "kontiki-chaos"),
+    ("kontiki-ingress", "kontiki-ingress-serve"),
+    ("kontiki-netproxy", "kontiki-policy-changes"),
+    ("kontiki-netproxy", "kontiki-service-changes"),
+    ("kontiki-upstream", "kontiki-upstream"),
+];
 
 /// `cargo xtask bench [--pgo | --profiling] [ARGUMENTS...]`
 pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()> {
@@ -31,10 +44,36 @@ pub(crate) fn run(environment: &Environment, arguments: &[String]) -> Result<()>
     let (profile, arguments) = match arguments {
         [flag, rest @ ..] if flag == "--pgo" => return measure(&pgo::build(environment)?, rest),
         [flag, rest @ ..] if flag == "--profiling" => (Profile::Profiling, rest),
+        [verb, ..] if verb == "page" => return page(environment, arguments),
         all => (Profile::Release, all),
     };
     profile.build(environment, &["kontiki-bench", "kontiki-cli", "kontiki-ingress"])?;
     measure(&profile.binary(environment, "kontiki"), arguments)
+}
+
+/// Builds the release's binary and all generators, and has the manual's figures measured.
+fn page(environment: &Environment, arguments: &[String]) -> Result<()> {
+    let build = last_change(environment)?;
+    packages::ensure(&[("nghttp2-client", "the load on the Ingress")])?;
+    let product = Profile::Release.binary(environment, "bundled/kontiki");
+    fs::create_dir_all(product.with_file_name(""))?;
+    bundle::attach(Arch::HOST, &build::release(environment)?, &product)?;
+    build::tools(environment, GENERATORS)?;
+    let built = Profile::Release.binary(environment, "");
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let path = std::env::join_paths([built].into_iter().chain(std::env::split_paths(&path)))?;
+    let mut generator = environment.in_clone(Profile::Release.binary(environment, "kontiki-bench"));
+    generator.args(arguments).args(["--build", &build, "--kontiki"]).arg(product);
+    run_command(generator.env("PATH", path))
+}
+
+/// Names the last commit that has changed more than documents, and fails if the clone differs from
+/// it.
+fn last_change(environment: &Environment) -> Result<String> {
+    let git = |words: &[&str]| capture(environment.in_clone("git").args(words).args(NO_DOCUMENTS));
+    let changed = git(&["status", "--short"])?;
+    ensure!(changed.is_empty(), "the figures name their commit, so commit this first:\n{changed}");
+    Ok(git(&["log", "-1", "--no-show-signature", "--abbrev=8", "--format=%h"])?.trim().to_owned())
 }
 
 /// Runs the benchmarks with the `kontiki-bench` binary next to `product`.
@@ -49,8 +88,8 @@ fn measure(product: &Path, arguments: &[String]) -> Result<()> {
         }
         Some(("store", rest)) => run_command(generator().args(store_arguments(rest, &path))),
         Some((
-            verb @ ("addresses" | "api" | "cluster" | "crowd" | "envtest" | "idle" | "node"
-            | "volumes"),
+            verb @ ("addresses" | "api" | "cluster" | "crowd" | "envtest" | "failover" | "idle"
+            | "node" | "sizing" | "volumes"),
             rest,
         )) => run_command(generator().args(with_product(verb, rest, &path))),
         Some(("admission" | "custom" | "workloads", _)) if !names_target(arguments) => {

@@ -105,6 +105,17 @@ pub(crate) fn release_for(environment: &Environment, arch: Arch) -> Result<PathB
     Ok(binary)
 }
 
+/// Builds optimised programs beside the product, which stays as [`release`] has linked it.
+pub(crate) fn tools(environment: &Environment, programs: &[(&str, &str)]) -> Result<()> {
+    // Naming the product's package gives the dependencies the features that they were built with.
+    let mut cargo = environment.cargo(["build", "--locked", "--release", "--package=kontiki-cli"]);
+    for (package, program) in programs {
+        cargo.args(["--package", package, "--bin", program]);
+    }
+    leave_out_paths(environment, &mut cargo)?;
+    run_command(&mut cargo)
+}
+
 /// Keeps the folders of this machine out of the binary, so that any clone builds the same one.
 fn leave_out_paths(environment: &Environment, cargo: &mut Command) -> Result<()> {
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);

@@ -32,6 +32,9 @@ pub struct ServerArgs {
     /// Binary of kontiki to start servers with, instead of measuring a running one
     #[arg(long, value_name = "FILE")]
     pub kontiki: Option<PathBuf>,
+    /// Folder with kube-apiserver and etcd, to compare one server with
+    #[arg(long, value_name = "DIR", requires = "kontiki", conflicts_with_all = ["members", "flags", "dir"])]
+    pub peer: Option<PathBuf>,
     /// Sizes of the clusters to measure
     #[arg(long, value_name = "COUNT", value_delimiter = ',', default_values_t = [1, 3])]
     pub members: Vec<usize>,
@@ -72,6 +75,17 @@ pub async fn run(
 }
 
 async fn one(cluster: &Cluster, args: &ApiArgs, name: &str, tasks: &Tasks) -> Result<Report> {
+    let (target, pids) = target(cluster, tasks).await?;
+    let args = ApiArgs { pids, ..args.clone() };
+    tokio::time::sleep(IDLE).await;
+    let mut report = Report::new(format!("api_{}", args.pids.len()));
+    memory(&mut report, "idle", &args.pids)?;
+    super::measure_all(&target, &args, name, &mut report, tasks).await?;
+    Ok(report)
+}
+
+/// Waits until the servers are ready, and returns their addresses and processes.
+pub(crate) async fn target(cluster: &Cluster, tasks: &Tasks) -> Result<(Target, Vec<Process>)> {
     let target = Target::new(&TargetArgs {
         servers: cluster.api_endpoints.clone(),
         kubeconfig: Some(appears(cluster.kubeconfig()).await?),
@@ -81,12 +95,7 @@ async fn one(cluster: &Cluster, args: &ApiArgs, name: &str, tasks: &Tasks) -> Re
     })?;
     ready(&target, tasks).await?;
     let pids: Result<Vec<Process>> = cluster.members.iter().map(|one| one.process()).collect();
-    let args = ApiArgs { pids: pids?, ..args.clone() };
-    tokio::time::sleep(IDLE).await;
-    let mut report = Report::new("api");
-    memory(&mut report, "idle", &args.pids)?;
-    super::measure_all(&target, &args, name, &mut report, tasks).await?;
-    Ok(report)
+    Ok((target, pids?))
 }
 
 /// Memory of a server: of the largest, if there are several.

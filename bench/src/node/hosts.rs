@@ -39,7 +39,7 @@ pub(super) fn start(args: &NodeArgs) -> Result<Cluster> {
 
 /// Makes a copy of the binary that is read from the disk, as after a boot. The kernel maps cached
 /// pages next to those that a process uses, so its RSS would depend on who else has read the file.
-fn install(binary: &Path, copy: &Path) -> Result<()> {
+pub(crate) fn install(binary: &Path, copy: &Path) -> Result<()> {
     fs::copy(binary, copy).with_context(|| format!("--kontiki {}", binary.display()))?;
     let file = fs::File::open(copy)?;
     file.sync_all()?;

@@ -168,6 +168,11 @@ fn print(
     for m in memory {
         let cells = [m.rss, m.anonymous].map(figure).join(" | ");
         writeln!(out, "| {}, {} | {cells} |", m.side, m.when)?;
+        let line = json!({
+            "bench": "store memory", "side": m.side.clone(), "row": m.when,
+            "anonymous_mib": m.anonymous,
+        });
+        writeln!(std::io::stderr(), "{line}")?;
     }
     writeln!(out)?;
     for (cluster, name) in clusters.iter().zip(&names) {

@@ -34,15 +34,19 @@ pub(crate) fn describe(directory: &Path) -> Result<String> {
     );
     let (p50, p99) = probe(directory)?;
     let load = read("/proc/loadavg");
-    let cpuinfo = read("/proc/cpuinfo");
-    let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
     Ok(format!(
         "{cores} cores ({}), Linux {}, {file_system}, fdatasync of 4 KiB p50 {p50:.2?} p99 \
          {p99:.2?}, load before {}",
-        model.map_or("?", |(_, name)| name),
+        processor(),
         read("/proc/sys/kernel/osrelease").trim(),
         load.split(' ').next().unwrap_or("?"),
     ))
+}
+
+pub(crate) fn processor() -> String {
+    let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    model.map_or("?", |(_, name)| name).to_owned()
 }
 
 /// The type of the file system that holds a path: that of the longest mount point above it.
@@ -82,7 +86,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the disk usage of a directory in bytes. Tolerates files that disappear during the count.
-pub(super) fn disk_bytes(directory: &Path) -> u64 {
+pub(crate) fn disk_bytes(directory: &Path) -> u64 {
     files(directory).iter().flat_map(fs::metadata).map(|file| file.blocks() * 512).sum()
 }
 

@@ -110,6 +110,8 @@ pub async fn run(args: &ScaleArgs, tasks: &Tasks) -> Result<()> {
             out,
             "\n{name}: a killed member with {last} keys serves again after {restart:.2?}."
         )?;
+        let line = json!({"bench": "store restart", "side": name, "s": restart.as_secs_f64()});
+        writeln!(std::io::stderr(), "{line}")?;
     }
     Ok(())
 }
@@ -198,6 +200,7 @@ impl Row<'_> {
         writeln!(std::io::stdout(), "| {name}, {keys} | {page_cache} | {cells} |")?;
         let line = json!({
             "bench": "store scale", "side": name, "keys": keys, "page_cache": page_cache,
+            "row": format!("{keys} {page_cache}"),
             "puts_per_s": puts.rate(), "put_errors": puts.errors, "put_cpu_us_per_op": cpu,
             "puts_per_s_by_turn": self.rates.clone(),
             "gets_per_s": gets.rate(), "get_errors": gets.errors,

@@ -6,7 +6,7 @@ use super::rows::Sample;
 use crate::report::figure;
 
 /// The middle one of some figures; the mean of the middle two if their number is even.
-pub(super) fn median(mut figures: Vec<f64>) -> f64 {
+pub(crate) fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_unstable_by(f64::total_cmp);
     let (count, middle) = (figures.len(), figures.len() / 2);
     match count {

@@ -139,11 +139,13 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<()> {
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
+/// Limits a command of git to what is built. Figures are written into the documents afterwards.
+pub(crate) const NO_DOCUMENTS: [&str; 4] = ["--", ".", ":(exclude)docs", ":(exclude,glob)*.md"];
+
 fn commit_time(environment: &Environment) -> Result<u64> {
     let mut git = Command::new("git");
     git.args(["log", "-1", "--no-show-signature", "--format=%ct"]).current_dir(&environment.root);
-    // Figures are written into the documents after the files were tested.
-    git.args(["--", ".", ":(exclude)docs", ":(exclude,glob)*.md"]);
+    git.args(NO_DOCUMENTS);
     let text = std::env::var("SOURCE_DATE_EPOCH").or_else(|_| capture(&mut git));
     let text =
         text.context("outside of a clone, set SOURCE_DATE_EPOCH to the time of the commit")?;

@@ -13,6 +13,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
+use kontiki_bench::report::Report;
 use kontiki_lab::postgres::Connection;
 
 use super::{site::Site, workloads::DATABASE_PORT};
@@ -83,13 +84,14 @@ impl Clients {
         Ok(())
     }
 
-    /// Describes each client's longest wait since the previous call.
-    pub(super) fn take_gaps(&self) -> String {
-        let describe = |(name, record): &(&str, Arc<Mutex<Record>>)| {
+    /// Returns each client's longest wait since the previous call.
+    pub(super) fn take_gaps(&self, during: &str) -> Report {
+        let mut report = Report::new(format!("interruptions.{during}"));
+        for (name, record) in &self.records {
             let gap = std::mem::take(&mut record.lock().expect("no panics").longest_gap);
-            format!("{name} {:.1} s", gap.as_secs_f64())
-        };
-        Vec::from_iter(self.records.iter().map(describe)).join(", ")
+            report.add(name, gap.as_secs_f64(), "s");
+        }
+        report
     }
 }
 

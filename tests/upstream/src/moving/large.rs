@@ -8,6 +8,7 @@ use std::{
 use anyhow::{Result, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use http::Method;
+use kontiki_bench::report::Report;
 use kontiki_json::{Value, json};
 
 use super::site::Site;
@@ -37,7 +38,9 @@ pub(super) fn run(site: &Site) -> Result<()> {
     ensure!(list_pods(site)? == before, "the pods are not those of the old cluster");
     site.progress.log(&format!("ok: all {PODS} pods have kept their UID, node and address"));
     ensure!(took <= IMPORT_MAX, "the import took {took:.1?}, which is over {IMPORT_MAX:?}");
-    Ok(())
+    let mut report = Report::new("large");
+    report.add("import", took.as_secs_f64(), "s");
+    report.print()
 }
 
 fn list_pods(site: &Site) -> Result<String> {

@@ -88,7 +88,7 @@ pub(super) fn import(site: &Site, witness: &mut Witness, kubelet_config: &str) -
     if !others.is_empty() {
         // Users take their time, and after 50 s a silent node's pods would no longer be ready.
         std::thread::sleep(std::time::Duration::from_secs(60));
-        witness.log_interruptions();
+        witness.log_interruptions("Paused")?;
     }
     site.kontiki(site.first(), "import")?;
     witness.check_waiting(kubelet_config, &processes)

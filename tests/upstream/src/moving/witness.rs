@@ -74,7 +74,7 @@ impl<'a> Witness<'a> {
     pub(super) fn check(&mut self, stage: Stage) -> Result<()> {
         let site = self.site;
         self.await_service()?;
-        self.log_interruptions();
+        self.log_interruptions(&format!("{stage:?}"))?;
         self.compare(stage)?;
         self.check_credentials(site.lab.lan(), &site.endpoint().to_string(), stage);
         self.note("the webhook converts", site.until("it converts", || check_widgets(site)));
@@ -90,8 +90,9 @@ impl<'a> Witness<'a> {
     }
 
     /// Prints how long the clients have waited since the previous call.
-    pub(super) fn log_interruptions(&self) {
-        self.site.progress.log(&format!("longest interruptions: {}", self.clients.take_gaps()));
+    pub(super) fn log_interruptions(&self, during: &str) -> Result<()> {
+        self.site.progress.log("the longest interruptions were:");
+        self.clients.take_gaps(during).print()
     }
 
     /// Waits until all workloads are ready and all clients are served.

@@ -1,8 +1,7 @@
 //! What network policies cost: the time from a change to the rules in the kernel, and the time of a
 //! packet, by the number of policies.
 //!
-//! `cargo run -p kontiki-netproxy --example policy_changes`, as root. It uses network
-//! namespaces of its own, which end with it.
+//! It needs root, and uses network namespaces of its own, which end with it.
 
 use std::{
     io,
@@ -16,7 +15,7 @@ use std::{
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
-use kontiki_json::json;
+use kontiki_json::{Value, json};
 use kontiki_netproxy::{
     command,
     policy::{Cluster, PodInfo, Table},
@@ -61,8 +60,8 @@ fn main() -> ExitCode {
 }
 
 #[expect(clippy::print_stdout, reason = "this is the result")]
-fn report(text: &str) {
-    println!("{text}");
+fn report(row: &str, figures: &Value) {
+    println!("{}", json!({"bench": "policies", "row": row, "figures": figures.clone()}));
 }
 
 /// Measures changes, each from the observed object to the end of its transaction.
@@ -70,11 +69,11 @@ fn changes() {
     let mut cluster = cluster(POLICIES[POLICIES.len() - 1]);
     let mut table = Table::new();
     let all = write(&mut table, &mut cluster);
-    report(&format!("1,000 policies for {LOCAL_PODS} pods in {} ms", all.as_millis()));
+    report("all", &json!({"s": all.as_secs_f64()}));
     for (what, change) in [
-        ("a pod starts or ends on another node", remote_pod as fn(&mut Cluster, usize)),
-        ("a pod of this node gets other labels", local_pod),
-        ("a policy gets other rules", policy_rules),
+        ("remote_pod", remote_pod as fn(&mut Cluster, usize)),
+        ("local_labels", local_pod),
+        ("rules", policy_rules),
     ] {
         let mut times: Vec<Duration> = (0..CHANGES)
             .map(|number| {
@@ -86,7 +85,7 @@ fn changes() {
             .collect();
         times.sort_unstable();
         let at = |percent: usize| times[times.len() * percent / 100].as_secs_f64() * 1000.0;
-        report(&format!("{what}: median {:.1} ms, p99 {:.1} ms", at(50), at(99)));
+        report(what, &json!({"p50_ms": at(50), "p99_ms": at(99)}));
     }
 }
 
@@ -117,7 +116,7 @@ fn packets() {
     for (count, times) in POLICIES.into_iter().zip(times) {
         // Other programs only add to the time, so the shortest round counts.
         let least = times.iter().min().expect("there are rounds").as_secs_f64() * 1e6;
-        report(&format!("request and response with {count} policies: {least:.2} us"));
+        report(&format!("round_trip_{count}"), &json!({"us": least}));
     }
 }
 

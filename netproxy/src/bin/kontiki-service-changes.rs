@@ -1,8 +1,8 @@
 //! What Services cost: the time from a changed object to the rules in the kernel, and the time of a
 //! connection's first packet, by the number of Services.
 //!
-//! `cargo run --release -p kontiki-netproxy --example service_changes`, as root. It uses network
-//! namespaces of its own, which end with it. A smaller number of Services may follow.
+//! It needs root, and uses network namespaces of its own, which end with it. An argument can lower
+//! the number of Services.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::Service;
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
 use kontiki_feed::EndpointSlice;
-use kontiki_json::json;
+use kontiki_json::{Value, json};
 use kontiki_netproxy::{
     nftables::Netlink,
     observed::Observed,
@@ -72,8 +72,8 @@ fn main() -> ExitCode {
 }
 
 #[expect(clippy::print_stdout, reason = "this is the result")]
-fn report(text: &str) {
-    println!("{text}");
+fn report(row: &str, figures: &Value) {
+    println!("{}", json!({"bench": "services", "row": row, "figures": figures.clone()}));
 }
 
 /// What the proxy has of its node: the objects, and the rules in the kernel.
@@ -161,9 +161,7 @@ fn slice(number: usize, endpoints: usize) -> EndpointSlice {
 fn changes(services: usize) {
     let start = Instant::now();
     let mut proxy = Proxy::new(services);
-    let endpoints = services * ENDPOINTS;
-    let all = start.elapsed().as_millis();
-    report(&format!("{services} Services with {endpoints} endpoints in {all} ms"));
+    report("all", &json!({"s": start.elapsed().as_secs_f64()}));
     let mut times: Vec<Duration> = (0..CHANGES)
         .map(|change| {
             // Each Service loses an endpoint, and gets it back.
@@ -178,7 +176,7 @@ fn changes(services: usize) {
         .collect();
     times.sort_unstable();
     let at = |percent: usize| times[times.len() * percent / 100].as_secs_f64() * 1000.0;
-    report(&format!("an endpoint starts or ends: median {:.1} ms, p99 {:.1} ms", at(50), at(99)));
+    report("endpoint", &json!({"p50_ms": at(50), "p99_ms": at(99)}));
 }
 
 /// Measures the first packet of flows: the time to send it, in which it passes all rules and reaches
@@ -212,10 +210,7 @@ fn first_packets(services: usize) {
         // Other programs only add to the time, so the shortest round counts.
         let [few, all] = times.map(|rounds| rounds.into_iter().min().unwrap_or_default());
         let (few, all) = (few.as_secs_f64() * 1e6, all.as_secs_f64() * 1e6);
-        report(&format!(
-            "first packet with {count} Services: {few:.2} us if clients use {FEW}, {all:.2} us if \
-             they use all in turn"
-        ));
+        report(&format!("packet_{count}"), &json!({"few_used_us": few, "all_used_us": all}));
     }
 }
 
