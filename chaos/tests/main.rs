@@ -2,6 +2,7 @@
 
 mod demo;
 mod dns;
+mod earlier_release;
 mod hostile_pods;
 mod load_balancer;
 mod replacements;

@@ -1,0 +1,109 @@
+//! A cluster of an earlier release is upgraded, taken back, upgraded for good and restored, by the
+//! steps of the manual.
+//!
+//! `KONTIKI_OLD_BIN` names that release's binary as it was shipped. The product needs its bundled
+//! programs too.
+
+mod backups;
+mod requests;
+mod shop;
+mod stage;
+mod warnings;
+
+use anyhow::{Result, ensure};
+
+use self::{
+    backups::Backups,
+    requests::{Ports, Requests},
+    shop::Shop,
+    stage::{NODES, Stage},
+    warnings::Warnings,
+};
+
+/// The cluster version of release 0.3.0, which was the first to back up volumes and to keep the
+/// ports of the Ingress open during a restart.
+const VERSION_OF_0_3: u64 = 5;
+/// The timeout is raised because the test machine may be busy.
+const UPGRADE: &str = "upgrade --timeout=120s";
+
+#[test]
+fn a_cluster_is_upgraded_taken_back_upgraded_for_good_and_restored() -> Result<()> {
+    let stage = Stage::new()?;
+    run(&stage).map_err(|error| stage.cluster.with_logs(error))
+}
+
+fn run(stage: &Stage) -> Result<()> {
+    let agent_token = stage.form()?;
+    let old_version = stage.cluster_version()?;
+    let is_before_0_3 = old_version < VERSION_OF_0_3;
+    let ports = if is_before_0_3 { Ports::MayClose } else { Ports::StayOpen };
+    let mut shop = Shop::open(stage)?;
+    let backups = Backups::take(stage, &shop, old_version)?;
+    let mut requests = Requests::start(stage)?;
+    let mut warnings = Warnings::from_now(stage)?;
+
+    // Failed requests and warnings do not end the test, because later steps may explain them.
+    let mut findings = Vec::new();
+    let mut check = |step: &str| -> Result<()> {
+        let mut found = requests.failures(ports)?;
+        shop.is_undisturbed_and_grows()?;
+        backups.take_another()?;
+        found.extend(requests.failures(Ports::StayOpen)?);
+        found.extend(warnings.unexpected()?);
+        stage.progress.output(&found.join("\n"));
+        findings.extend(found.iter().map(|finding| format!("{step}: {finding}")));
+        Ok(())
+    };
+    upgrade_with_a_way_back(stage, old_version)?;
+    check("upgrade")?;
+    go_back(stage, old_version)?;
+    check("rollback")?;
+    upgrade_for_good(stage, old_version)?;
+    check("upgrade for good")?;
+    drop(requests);
+
+    stage.progress.heading("A new worker joins with a token of the earlier release");
+    stage.add_worker("w2", &agent_token)?;
+    backups.restore_namespace()?;
+    findings.extend(warnings.unexpected()?);
+    stage.progress.heading("The worker reboots");
+    shop.outlasts_reboot_of_worker()?;
+    backups.restore_cluster()?;
+    ensure!(findings.is_empty(), "{}", findings.join("\n"));
+    Ok(())
+}
+
+fn upgrade_with_a_way_back(stage: &Stage, old_version: u64) -> Result<()> {
+    stage.progress.heading("An upgrade that holds the cluster version");
+    stage.configure_servers(&format!("cluster-version: {old_version}"))?;
+    stage.install(&NODES, &stage.new)?;
+    stage.administer("upgrade --dry-run")?;
+    stage.all_run(&stage.old)?;
+    stage.administer(UPGRADE)?;
+    stage.all_run(&stage.new)?;
+    ensure!(stage.cluster_version()? == old_version, "the cluster version was not held");
+    Ok(())
+}
+
+fn go_back(stage: &Stage, old_version: u64) -> Result<()> {
+    stage.progress.heading("A rollback");
+    stage.administer(&format!("{UPGRADE} --rollback"))?;
+    stage.all_run(&stage.old)?;
+    ensure!(stage.cluster_version()? == old_version, "the cluster version has changed");
+    Ok(())
+}
+
+/// The rollback has installed the old binary again, so this upgrade is led by the old command.
+fn upgrade_for_good(stage: &Stage, old_version: u64) -> Result<()> {
+    stage.progress.heading("An upgrade for good");
+    stage.configure_servers("")?;
+    stage.administer(UPGRADE)?;
+    stage.until("the cluster version rises", || {
+        stage.cluster_version().is_ok_and(|version| version > old_version)
+    })?;
+    let outcome = stage.administer(&format!("{UPGRADE} --rollback"));
+    let is_refused =
+        outcome.as_ref().is_err_and(|error| error.to_string().contains("cannot go back"));
+    ensure!(is_refused, "the rollback was not refused: {outcome:?}");
+    stage.all_run(&stage.new)
+}

@@ -1,0 +1,96 @@
+//! The backups that the earlier release takes, and their restores with the new one.
+
+use std::fs;
+
+use anyhow::{Context, Result};
+
+use super::{
+    VERSION_OF_0_3, requests,
+    shop::{self, Shop},
+    stage::Stage,
+};
+
+pub(super) struct Backups<'a> {
+    stage: &'a Stage,
+    /// The file of `kontiki snapshot save`.
+    file: String,
+    /// The time of a backup with volumes at the destination, if the release takes such backups.
+    with_volumes: Option<String>,
+    /// The records that the first pod of the StatefulSet had written before the backups.
+    records: u64,
+}
+
+impl<'a> Backups<'a> {
+    pub(super) fn take(stage: &'a Stage, shop: &Shop<'_>, version: u64) -> Result<Backups<'a>> {
+        let records = shop.first_journal()?.written;
+        let with_volumes = (version >= VERSION_OF_0_3).then(|| back_up(stage)).transpose()?;
+        let file = stage.file("old.backup");
+        let passphrase = stage.file("passphrase");
+        stage.administer(&format!("snapshot save {file} --passphrase-file={passphrase}"))?;
+        Ok(Backups { stage, file, with_volumes, records })
+    }
+
+    /// Lets the running release add to the repositories that the other one has written, and read
+    /// all of them.
+    pub(super) fn take_another(&self) -> Result<()> {
+        if self.with_volumes.is_some() {
+            back_up(self.stage)?;
+            self.stage.administer("backup check --read-data")?;
+        }
+        self.stage.administer("snapshot list").map(drop)
+    }
+
+    pub(super) fn restore_namespace(&self) -> Result<()> {
+        let stage = self.stage;
+        stage.progress.heading("A namespace is restored from a backup of the earlier release");
+        let passphrase = stage.file("passphrase");
+        let mut line =
+            format!("restore {} -n books --to copy --passphrase-file={passphrase}", self.file);
+        let mut records = self.records;
+        if self.with_volumes.is_none() {
+            line += " --allow-empty";
+            records = 0;
+        }
+        stage.administer(&line)?;
+        shop::has_secret(stage, "copy")?;
+        shop::finds_records(stage, "copy", "journal-0", records)
+    }
+
+    /// Loses all machines, and restores the cluster on an empty one at the first server's address.
+    pub(super) fn restore_cluster(&self) -> Result<()> {
+        let stage = self.stage;
+        let lab = stage.cluster.lab();
+        stage.progress.heading("The cluster is restored from a backup of the earlier release");
+        for host in ["s1", "s2", "s3", "w1", "w2"] {
+            lab.power_off(host)?;
+        }
+        fs::remove_dir_all(stage.host("s1")?.disk())?;
+        lab.power_on("s1")?;
+        stage.install(&["s1"], &stage.new)?;
+        let backup = match &self.with_volumes {
+            Some(time) => format!("{time} --backup-dir={}", stage.file("backups")),
+            None => self.file.clone(),
+        };
+        let passphrase = stage.file("passphrase");
+        stage.administer(&format!("snapshot restore {backup} --passphrase-file={passphrase}"))?;
+        stage.start("s1")?;
+        stage.until("the Secret is back", || shop::has_secret(stage, "books"))?;
+        for lost in ["s2", "s3", "w1"] {
+            stage.administer(&format!("delete node {lost}"))?;
+        }
+        stage.until("the Ingress answers", || requests::ask_ingress(stage, "s1"))?;
+        if self.with_volumes.is_some() {
+            stage.administer("volume recover w1")?;
+            shop::finds_records(stage, "books", "journal-0", self.records)?;
+        }
+        Ok(())
+    }
+}
+
+/// Takes a backup, and returns its time, which is also its name.
+fn back_up(stage: &Stage) -> Result<String> {
+    let printed = stage.administer("backup now")?;
+    let mut lines = printed.lines();
+    let time = lines.find_map(|line| line.strip_prefix("Backup ")?.strip_suffix(" is complete."));
+    time.map(str::to_owned).with_context(|| format!("no backup is named in {printed}"))
+}
