@@ -113,11 +113,18 @@ pub(super) fn from_release_0_2(run: &Run<'_>) -> Result<()> {
     tests.env("KONTIKI_BUNDLED_BIN", product(run));
     tests.env("KONTIKI_OLD_BIN", run.given("0.2.0/kontiki")?);
     run_command(tests.env("KONTIKI_OLD_DEB", run.given("0.2.0/kontiki.deb")?))?;
+    upgrade_as_a_user(run, "0.2.0/kontiki")?;
     chaos::upgrades(run, "0.2.0/kontiki", &["rolling-upgrade", "mixed-releases"])
 }
 
 pub(super) fn from_release_0_3(run: &Run<'_>) -> Result<()> {
+    upgrade_as_a_user(run, "0.3.0/kontiki")?;
     chaos::upgrades(run, "0.3.0/kontiki", &["rolling-upgrade", "mixed-faults", "mixed-rollouts"])
+}
+
+fn upgrade_as_a_user(run: &Run<'_>, earlier: &str) -> Result<()> {
+    let mut tests = run.tests("binary(faults) & test(/^earlier_release::/)")?;
+    run_command(tests.arg("--ignore-default-filter").env("KONTIKI_OLD_BIN", run.given(earlier)?))
 }
 
 /// The tests run serially and uncaptured, so that the time to the first pod, which they print, is
