@@ -31,7 +31,7 @@ use crate::{
 };
 
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
-/// An application has five pods, so that each machine gets ten.
+const REPLICAS: usize = 5;
 const APPLICATIONS_PER_MACHINE: usize = 2;
 const APPLICATION: &str = include_str!("sizing/application.yaml");
 /// These writes fill the buffers and caches of the store, as a long life does.
@@ -39,6 +39,8 @@ const WRITES: usize = 30_000;
 const WRITTEN_BYTES: usize = 4_096;
 const WRITERS: usize = 8;
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+/// The shims of deleted pods end within this time.
+const SETTLING: Duration = Duration::from_secs(10);
 const REST: Duration = Duration::from_secs(30);
 /// A host that is short of memory reads its code from the disk again and again, and may never end
 /// a step.
@@ -85,6 +87,7 @@ async fn measure(cluster: &Cluster) -> Result<Report> {
         outcome = peaks.follow(cluster) => outcome?,
     }
     peaks.report(&mut report);
+    sleep(SETTLING).await;
     let leader = leader(cluster)?;
     let meter = Meter::start(&usage::processes(cluster, &leader)?)?;
     sleep(REST).await;
@@ -133,14 +136,16 @@ async fn work(cluster: &Cluster) -> Result<()> {
 async fn deploy(cluster: &Cluster, version: &str) -> Result<()> {
     let count = APPLICATIONS_PER_MACHINE * cluster.lab().hosts().len();
     let names = Vec::from_iter((0..count).map(|number| format!("web-{number}")));
-    let manifest = |name: &String| APPLICATION.replace("$name", name).replace("$version", version);
+    let template = APPLICATION.replace("$replicas", &REPLICAS.to_string());
+    let manifest = |name: &String| template.replace("$name", name).replace("$version", version);
     cluster.apply(&names.iter().map(manifest).collect::<String>())?;
     let client = cluster.client(&SERVERS)?;
     let tasks = Tasks::new();
     let view = View::start(&client, &tasks);
     let is_done =
         |name: &String| view.deployment("default", name).is_ok_and(|found| is_rolled_out(&found));
-    cluster.eventually("all pods are ready", STEP_MAX, async || names.iter().all(is_done)).await?;
+    let are_replaced = async || names.iter().all(is_done) && view.pods.len() == REPLICAS * count;
+    cluster.eventually("only the new pods exist, and are ready", STEP_MAX, are_replaced).await?;
     tasks.stop().await;
     Ok(())
 }

@@ -3,7 +3,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata: {name: $name, namespace: default}
 spec:
-  replicas: 5
+  replicas: $replicas
   selector: {matchLabels: {app: $name}}
   template:
     metadata: {labels: {app: $name}}

@@ -72,9 +72,14 @@ pub(super) const ROWS: &[Row] = &[
     row("put-2kb-64", 64, Work::Put(LARGE)),
 ];
 
-/// Returns the rows whose names begin with one of `words`, or all rows if `words` is empty.
+/// Returns the rows whose names begin with one of `words`, or all rows if `words` is empty. A whole
+/// name chooses only its row.
 pub(super) fn chosen(words: &[String]) -> Result<Vec<Row>> {
-    let is_wanted = |row: &&Row| words.is_empty() || words.iter().any(|w| row.name.starts_with(w));
+    let chooses = |word: &String, name: &str| match ROWS.iter().any(|row| row.name == word) {
+        true => name == word,
+        false => name.starts_with(word),
+    };
+    let is_wanted = |row: &&Row| words.is_empty() || words.iter().any(|w| chooses(w, row.name));
     let rows: Vec<Row> = ROWS.iter().filter(is_wanted).copied().collect();
     let unknown = words.iter().find(|w| !ROWS.iter().any(|row| row.name.starts_with(*w)));
     if let Some(word) = unknown {
@@ -250,6 +255,7 @@ mod tests {
             chosen(&words(list)).unwrap().iter().map(|row| row.name).collect()
         };
         assert_eq!(names(&["get-lin", "put-2kb"]), ["get-linearizable-64", "put-2kb-64"]);
+        assert_eq!(names(&["put-256b-1"]), ["put-256b-1"]);
         assert_eq!(names(&[]).len(), ROWS.len());
         assert!(chosen(&words(&["gets"])).unwrap_err().to_string().contains("no row begins"));
     }
