@@ -46,10 +46,11 @@ fn run(stage: &Stage) -> Result<()> {
     let mut findings = Vec::new();
     let mut check = |step: &str| -> Result<()> {
         let mut found = requests.failures(ports)?;
+        found.extend(warnings.unexpected(ports)?);
         shop.is_undisturbed_and_grows()?;
         backups.take_another()?;
         found.extend(requests.failures(Ports::StayOpen)?);
-        found.extend(warnings.unexpected()?);
+        found.extend(warnings.unexpected(Ports::StayOpen)?);
         stage.progress.output(&found.join("\n"));
         findings.extend(found.iter().map(|finding| format!("{step}: {finding}")));
         Ok(())
@@ -65,7 +66,7 @@ fn run(stage: &Stage) -> Result<()> {
     stage.progress.heading("A new worker joins with a token of the earlier release");
     stage.add_worker("w2", &agent_token)?;
     backups.restore_namespace()?;
-    findings.extend(warnings.unexpected()?);
+    findings.extend(warnings.unexpected(Ports::StayOpen)?);
     stage.progress.heading("The worker reboots");
     shop.outlasts_reboot_of_worker()?;
     backups.restore_cluster()?;

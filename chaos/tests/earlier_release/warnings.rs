@@ -4,13 +4,19 @@ use std::{collections::BTreeMap, fs};
 
 use anyhow::Result;
 
-use super::stage::{NODES, Stage};
+use super::{
+    requests::Ports,
+    stage::{NODES, Stage},
+};
 
 /// Parts of the warnings that are expected.
 const EXPECTED: &[&str] = &[
     // The leader says this of each server that restarts.
     "the member does not respond",
 ];
+/// After a rollback, release 0.2.0 cannot take the ports over from the process that keeps them for
+/// 5 seconds, as the manual says.
+const PORT_IS_KEPT: &str = "cannot serve Ingress on port";
 
 pub(super) struct Warnings<'a> {
     stage: &'a Stage,
@@ -21,24 +27,25 @@ impl<'a> Warnings<'a> {
     /// Skips what the earlier release has logged on its own.
     pub(super) fn from_now(stage: &'a Stage) -> Result<Warnings<'a>> {
         let mut warnings = Warnings { stage, lines_checked: BTreeMap::new() };
-        warnings.unexpected()?;
+        warnings.unexpected(Ports::StayOpen)?;
         Ok(warnings)
     }
 
     /// Returns the unexpected warnings since the last call.
-    pub(super) fn unexpected(&mut self) -> Result<Vec<String>> {
+    pub(super) fn unexpected(&mut self, ports: Ports) -> Result<Vec<String>> {
         let mut found = Vec::new();
         for host in NODES {
             let log = fs::read_to_string(self.stage.host(host)?.disk().join("kontiki.log"))?;
             let checked = self.lines_checked.insert(host, log.lines().count()).unwrap_or(0);
-            let lines = log.lines().skip(checked).filter(|line| is_unexpected(line));
+            let lines = log.lines().skip(checked).filter(|line| is_unexpected(line, ports));
             found.extend(lines.map(|line| format!("{host} logged {line}")));
         }
         Ok(found)
     }
 }
 
-fn is_unexpected(line: &str) -> bool {
+fn is_unexpected(line: &str, ports: Ports) -> bool {
     let is_severe = [" WARN ", " ERROR ", "panicked"].iter().any(|mark| line.contains(mark));
-    is_severe && !EXPECTED.iter().any(|part| line.contains(part))
+    let is_kept_port = ports == Ports::MayClose && line.contains(PORT_IS_KEPT);
+    is_severe && !is_kept_port && !EXPECTED.iter().any(|part| line.contains(part))
 }
