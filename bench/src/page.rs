@@ -186,10 +186,12 @@ mod tests {
     fn the_pages_have_the_words_of_the_template() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let read = |path: &str| fs::read_to_string(root.join(path)).unwrap();
-        let sections = section::parse(&read(TEMPLATE));
+        let page = read(PAGE);
+        let mut sections = section::parse(&read(TEMPLATE));
+        // A section gets its words, with the name of a build, when it is first measured.
+        sections.retain(|section| section.find_in(&page).unwrap().contains("\nBuild `"));
         assert!(!sections.is_empty());
         for section in sections {
-            let page = read(PAGE);
             let mut parts =
                 vec![(section.text.clone(), section.find_in(&page).unwrap().to_owned())];
             for (path, rows) in &section.rows_elsewhere {
