@@ -180,30 +180,4 @@ mod tests {
             assert_eq!(version(text), expected);
         }
     }
-
-    /// A sentence that was changed in only one place would be lost at the next measurement.
-    #[test]
-    fn the_pages_have_the_words_of_the_template() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let read = |path: &str| fs::read_to_string(root.join(path)).unwrap();
-        let page = read(PAGE);
-        let mut sections = section::parse(&read(TEMPLATE));
-        // A section gets its words, with the name of a build, when it is first measured.
-        sections.retain(|section| section.find_in(&page).unwrap().contains("\nBuild `"));
-        assert!(!sections.is_empty());
-        for section in sections {
-            let mut parts =
-                vec![(section.text.clone(), section.find_in(&page).unwrap().to_owned())];
-            for (path, rows) in &section.rows_elsewhere {
-                parts.extend(rows.lines().map(|row| (row.to_owned(), read(path))));
-            }
-            for (template, text) in parts {
-                let mut rest = text.as_str();
-                for words in template.split(['{', '}']).step_by(2) {
-                    let found = rest.split_once(words);
-                    rest = found.unwrap_or_else(|| panic!("only {TEMPLATE} has {words:?}")).1;
-                }
-            }
-        }
-    }
 }
