@@ -4,6 +4,7 @@ mod demo;
 mod dns;
 mod earlier_release;
 mod hostile_pods;
+mod installed;
 mod load_balancer;
 mod replacements;
 mod upgrade;

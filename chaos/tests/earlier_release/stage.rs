@@ -18,6 +18,8 @@ use kontiki_lab::{
 };
 use kontiki_testkit::{Observation, eventually_blocking};
 
+use crate::installed;
+
 /// The hosts that begin with the earlier release.
 pub(super) const NODES: [&str; 4] = ["s1", "s2", "s3", "w1"];
 const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
@@ -92,18 +94,12 @@ impl Stage {
         Ok(fs::write(self.file("servers.yaml"), settings)?)
     }
 
-    /// Replaces the installed binary, as a package manager does.
     pub(super) fn install(&self, hosts: &[&str], binary: &Path) -> Result<()> {
-        for host in hosts {
-            let unpacked = self.host(host)?.disk().join("unpacked");
-            fs::hard_link(binary, &unpacked)?;
-            fs::rename(unpacked, self.installed(host)?)?;
-        }
-        Ok(())
+        installed::replace(self.cluster.lab(), hosts, binary)
     }
 
     fn installed(&self, host: &str) -> Result<PathBuf> {
-        Ok(self.host(host)?.disk().join("kontiki"))
+        self.host(host).map(installed::path)
     }
 
     /// Starts a host's service. The flags for joining stay for later starts, as in a settings file.

@@ -20,6 +20,8 @@ use kontiki_lab::{
 };
 use kontiki_testkit::eventually;
 
+use crate::installed;
+
 pub(crate) const HOSTS: [&str; 5] = ["s1", "s2", "s3", "w1", "w2"];
 pub(crate) const SERVERS: [&str; 3] = ["s1", "s2", "s3"];
 /// The hosts with a worker.
@@ -124,17 +126,11 @@ impl Stage {
     }
 
     pub(crate) fn installed(&self, host: &str) -> PathBuf {
-        self.host(host).disk().join("kontiki")
+        installed::path(self.host(host))
     }
 
-    /// Replaces the installed binary, as a package manager does.
     pub(crate) fn install(&self, hosts: &[&str], binary: &Path) -> Result<()> {
-        for host in hosts {
-            let unpacked = self.host(host).disk().join("unpacked");
-            fs::hard_link(binary, &unpacked)?;
-            fs::rename(&unpacked, self.installed(host))?;
-        }
-        Ok(())
+        installed::replace(self.cluster.lab(), hosts, binary)
     }
 
     pub(crate) fn script(&self, name: &str, text: &str) -> Result<PathBuf> {
