@@ -23,7 +23,7 @@ jobs:
           - merge advisories rustdoc fuzzing failpoints mutations
           - build files black-box installations bundled-programs replacements s3 acme
           - recovery slow-clients volume-data volume-pauses
-          - chaos-1 chaos-2 pairs regressions
+          - chaos-1 chaos-2 chaos-3 pairs regressions
           - partial-1 partial-2 partial-3 partial-4
           - vm-install vm-restarts vm-fencing
           - vm-faults-1 vm-faults-2 vm-faults-3 vm-faults-4

@@ -40,9 +40,10 @@ pub(super) const STAGES: &[Stage] = &[
     on_release("slow-clients", |run| bench(run, &["crowd"])),
     on_release("volume-data", |run| run.slow_tests(VOLUME_DATA)),
     on_release("volume-pauses", |run| bench(run, &["volumes"])),
-    // Scenarios mostly wait, so running them serially would take three times as long.
-    on_release("chaos-1", |run| chaos::scenarios(run, "--all --part=1/2 --jobs=3 --load=30")),
-    on_release("chaos-2", |run| chaos::scenarios(run, "--all --part=2/2 --jobs=3 --load=30")),
+    // Scenarios mostly wait, so two run at once. More clusters would compete for two cores.
+    on_release("chaos-1", |run| chaos::scenarios(run, "--all --part=1/3 --jobs=2 --load=30")),
+    on_release("chaos-2", |run| chaos::scenarios(run, "--all --part=2/3 --jobs=2 --load=30")),
+    on_release("chaos-3", |run| chaos::scenarios(run, "--all --part=3/3 --jobs=2 --load=30")),
     on_release("partial-1", |run| chaos::scenarios(run, "--partial --part=1/4")),
     on_release("partial-2", |run| chaos::scenarios(run, "--partial --part=2/4")),
     on_release("partial-3", |run| chaos::scenarios(run, "--partial --part=3/4")),
