@@ -84,11 +84,12 @@ impl Clients {
         Ok(())
     }
 
-    /// Returns each client's longest wait since the previous call.
+    /// Returns each client's longest wait since the previous call, which may still last.
     pub(super) fn take_gaps(&self, during: &str) -> Report {
         let mut report = Report::new(format!("interruptions.{during}"));
         for (name, record) in &self.records {
-            let gap = std::mem::take(&mut record.lock().expect("no panics").longest_gap);
+            let mut record = record.lock().expect("no panics");
+            let gap = std::mem::take(&mut record.longest_gap).max(record.last_success.elapsed());
             report.add(name, gap.as_secs_f64(), "s");
         }
         report
