@@ -84,6 +84,12 @@ impl Watch {
     }
 }
 
+/// Returns the version from which a watch goes on after these lines. An error event has none.
+pub(crate) fn last_version(lines: &[u8]) -> Option<String> {
+    let last = lines.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?;
+    first_text(last, "resourceVersion")
+}
+
 /// The first value of a field in compact JSON, at any depth, if it is text without escapes.
 fn first_text(json: &[u8], field: &str) -> Option<String> {
     let key = ["\"", field, "\":\""].concat();
@@ -101,5 +107,18 @@ mod tests {
             "managedFields":[{"f:nodeName":{}}]},"spec":{"containers":[{"name":"b"}]}}}"#;
         let found = ["type", "name", "nodeName"].map(|field| first_text(line, field));
         assert_eq!(found, [Some("ADDED".to_owned()), Some("a".to_owned()), None]);
+    }
+
+    #[test]
+    fn a_watch_goes_on_after_its_last_event_unless_that_is_an_error() {
+        let added = |version: u8| {
+            format!(
+                r#"{{"type":"ADDED","object":{{"metadata":{{"resourceVersion":"{version}"}}}}}}"#
+            )
+        };
+        let error = r#"{"type":"ERROR","object":{"kind":"Status","metadata":{},"code":410}}"#;
+        let after = |last: &str| last_version(format!("{}\n{last}\n", added(7)).as_bytes());
+        assert_eq!(after(&added(9)).as_deref(), Some("9"));
+        assert_eq!(after(error), None);
     }
 }

@@ -7,11 +7,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use futures::future::join_all;
 use http::Method;
 use kontiki_base::tasks::Tasks;
 use memchr::memmem::Finder;
+use tokio::time::timeout;
 
 use super::{ApiArgs, add_load_figures, create};
 use crate::{
@@ -22,11 +23,12 @@ use crate::{
     process::Meter,
     report::Report,
     target::Target,
-    watch::Watch,
+    watch::{Watch, last_version},
 };
 
 /// How long watchers may lag behind the last write before the run counts as incomplete.
 pub(super) const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
+const RESUMPTIONS_MAX: usize = 1_000;
 /// The prefix of the written objects' names. A number follows it.
 const NAME_PREFIX: &str = "watched-";
 
@@ -52,13 +54,12 @@ pub(super) async fn measure(
     let mut one = clients.one()?;
     let list = one.call(Method::GET, &format!("{maps}?limit=1"), None).await?.success()?.json()?;
     let from = list["metadata"]["resourceVersion"].as_str().context("a list has a version")?;
-    let mut watches = Vec::with_capacity(args.watchers);
+    let mut watchers = Vec::with_capacity(args.watchers);
     for watcher in 0..args.watchers {
         let server = target.server(watcher);
         let mut connection = Connection::open(server, &target.tls, tasks).await?;
         let watch = Watch::open(&mut connection, &maps, from).await?;
-        // The connection lives as long as its watch.
-        watches.push((connection, watch));
+        watchers.push(Watcher { connection, watch, from: from.to_owned(), resumptions: 0 });
     }
     let meter = Meter::start(&args.pids)?;
     let writes: Vec<OnceLock<Write>> = (0..args.watched_writes).map(|_| OnceLock::new()).collect();
@@ -74,8 +75,8 @@ pub(super) async fn measure(
     });
     let began = Instant::now();
     // Watches end after the measurement.
-    let seen = join_all(watches.iter_mut().map(|(_, watch)| collect(watch, args.watched_writes)));
-    let (written, seen) = tokio::join!(written, seen);
+    let seen = watchers.iter_mut().map(|watcher| watcher.collect(&maps, args.watched_writes));
+    let (written, seen) = tokio::join!(written, join_all(seen));
     let elapsed = began.elapsed();
     let (mut from_request, mut from_response) = (Latencies::default(), Latencies::default());
     for (number, when) in seen.into_iter().flatten() {
@@ -86,23 +87,56 @@ pub(super) async fn measure(
     }
     let expected = written.latencies.len() * args.watchers;
     report.add_count("watchers", args.watchers);
+    report.add_count("watches_resumed", watchers.iter().map(|watcher| watcher.resumptions).sum());
     report.add_count("watch_events_missing", expected.saturating_sub(from_response.len()));
-    let outcome = Outcome { latencies: from_response, elapsed, ..Outcome::default() };
+    let outcome = Outcome { latencies: from_response, elapsed, ..written };
     add_load_figures(report, "watch_event", &outcome, &meter)?;
     report.add_ms("watch_event_from_request_p50", from_request.percentile(50));
     report.add_ms("watch_event_from_request_p99", from_request.percentile(99));
     Ok(())
 }
 
-/// The numbers of created objects with the time of their event, until all were seen.
-async fn collect(watch: &mut Watch, expected: usize) -> Vec<(usize, Instant)> {
-    let (mut seen, numbers) = (Vec::with_capacity(expected), Numbers::new());
-    while seen.len() < expected {
-        let next = tokio::time::timeout(WATCH_TIMEOUT, watch.next_lines()).await;
-        let Ok(Ok(Some((when, lines)))) = next else { break };
-        seen.extend(numbers.added_in(&lines).map(|number| (number, when)));
+struct Watcher {
+    connection: Connection,
+    watch: Watch,
+    /// The version from which the present watch was opened.
+    from: String,
+    resumptions: usize,
+}
+
+impl Watcher {
+    /// Returns the numbers of created objects with the time of their event, once all were seen.
+    async fn collect(&mut self, collection: &str, expected: usize) -> Vec<(usize, Instant)> {
+        let numbers = Numbers::new();
+        let mut seen = Vec::with_capacity(expected);
+        let mut last_lines = None;
+        while seen.len() < expected {
+            match timeout(WATCH_TIMEOUT, self.watch.next_lines()).await {
+                Ok(Ok(Some((when, lines)))) => {
+                    seen.extend(numbers.added_in(&lines).map(|number| (number, when)));
+                    last_lines = Some(lines);
+                }
+                // kube-apiserver ends the watch of a client that lags, and real clients resume it.
+                Ok(Ok(None)) => {
+                    if self.resume(collection, last_lines.take().as_deref()).await.is_err() {
+                        break;
+                    }
+                }
+                Ok(Err(_)) | Err(_) => break,
+            }
+        }
+        seen
     }
-    seen
+
+    async fn resume(&mut self, collection: &str, last_lines: Option<&[u8]>) -> Result<()> {
+        ensure!(self.resumptions < RESUMPTIONS_MAX, "the server ends every watch");
+        if let Some(lines) = last_lines {
+            self.from = last_version(lines).context("the watch has failed")?;
+        }
+        self.watch = Watch::open(&mut self.connection, collection, &self.from).await?;
+        self.resumptions += 1;
+        Ok(())
+    }
 }
 
 /// Finds the numbers of written objects in events.
