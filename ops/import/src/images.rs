@@ -105,8 +105,14 @@ async fn export(old: &Installation, names: &[&String], archive: &Path) -> Result
     let partial = archive.with_added_extension("partial");
     let socket = old.runtime_socket.to_string_lossy();
     let target = partial.to_string_lossy();
-    let mut words =
-        vec!["--address", &socket, "--namespace", "k8s.io", "images", "export", &target];
+    let mut words = vec!["--address", &socket, "--namespace", "k8s.io", "images", "export"];
+    // Without this flag, ctr 2 needs the transfer service, which containerd 1.6 lacks. But ctr 1.6
+    // does not know the flag.
+    let help = run(Path::new("ctr"), &["images", "export", "--help"], "").await?;
+    if help.lines().any(|line| line.trim_start().starts_with("--local")) {
+        words.push("--local");
+    }
+    words.push(&target);
     words.extend(names.iter().map(|name| name.as_str()));
     let exported = run(Path::new("ctr"), &words, "").await;
     if exported.is_err() {
