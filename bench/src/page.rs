@@ -180,4 +180,46 @@ mod tests {
             assert_eq!(version(text), expected);
         }
     }
+
+    /// A sentence that was changed in only one place would be lost at the next measurement.
+    #[test]
+    fn the_pages_have_the_words_of_the_template() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let read = |path: &str| fs::read_to_string(root.join(path)).unwrap();
+        let page = read(PAGE);
+        let sections = section::parse(&read(TEMPLATE));
+        assert!(!sections.is_empty());
+        for section in sections {
+            let text = section.find_in(&page).unwrap();
+            assert!(fits(&section.text, text), "{PAGE} and {TEMPLATE} differ in {text}");
+            for (path, rows) in &section.rows_elsewhere {
+                for row in rows.lines() {
+                    assert!(read(path).lines().any(|line| fits(row, line)), "{path} lacks {row}");
+                }
+            }
+        }
+    }
+
+    /// Whether a text is the template, with a few words in the place of each placeholder.
+    fn fits(template: &str, text: &str) -> bool {
+        const FIGURE_BYTES_MAX: usize = 80;
+        let Some((words, rest)) = template.split_once('{') else { return template == text };
+        let Some(text) = text.strip_prefix(words) else { return false };
+        let rest = rest.split_once('}').unwrap().1;
+        let ends = ["\n", "|", ". "].into_iter().filter_map(|end| text.find(end));
+        let longest = ends.fold(FIGURE_BYTES_MAX, usize::min);
+        (1..=longest).any(|length| text.get(length..).is_some_and(|text| fits(rest, text)))
+    }
+
+    #[test]
+    fn a_text_with_more_or_other_words_does_not_fit() {
+        for (text, expected) in [
+            ("It took 6.9 to 7.5 s.", true),
+            ("It took 7 ms.", false),
+            ("It took 7 s. That takes 8 s.", false),
+            ("It took\n7 s.", false),
+        ] {
+            assert_eq!(fits("It took {time} s.", text), expected, "{text}");
+        }
+    }
 }
