@@ -1,5 +1,5 @@
-//! Imports archives with `ctr`. Before release 1.7 containerd has no import call, so the client has
-//! to read the archive and unpack the layers.
+//! Imports and exports archives with `ctr`. Before release 1.7 containerd has no calls for that, so
+//! the client has to read and write the archive, and unpack the layers.
 
 use std::{
     io::{self, Read},
@@ -34,6 +34,13 @@ pub async fn import(runtime: &Runtime, mut archive: impl Read + Send + 'static) 
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
         _ => imported.map(drop),
     }
+}
+
+/// Writes images into an archive. Fails if containerd has discarded their layers.
+pub async fn export(runtime: &Runtime, names: &[&String], archive: &Path) -> io::Result<()> {
+    let mut command = images(&runtime.socket, "export").await?;
+    command.arg(archive).args(names);
+    run(command).await.map(drop)
 }
 
 /// Gives an image an additional name.

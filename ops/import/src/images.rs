@@ -11,12 +11,11 @@ use anyhow::{Result, anyhow, ensure};
 use k8s_cri::v1 as cri;
 use kontiki_base::{digest::sha256_hex, fs::rename};
 use kontiki_command::output::Output;
-use kontiki_kubelet::runtime::Runtime;
+use kontiki_kubelet::runtime::{Runtime, ctr};
 
 use crate::{
     old::{Installation, kubelet_folder, runtime},
     steps,
-    systemd::run,
 };
 
 const PREFIX: &str = "old-runtime-";
@@ -72,7 +71,7 @@ pub(crate) async fn save(old: &Installation, data_dir: &Path) -> Result<Vec<Stri
         }
         let needed = image.size * ROOM_PER_BYTE;
         let saved = match room.checked_sub(needed) {
-            Some(remaining) => export(old, &names, &archive).await.map(|()| room = remaining),
+            Some(remaining) => export(&runtime, &names, &archive).await.map(|()| room = remaining),
             None => Err(anyhow!(
                 "it needs {} MB in {}, besides {FREE_PERCENT_MIN} % of that disk",
                 needed.div_ceil(1_000_000),
@@ -101,20 +100,9 @@ async fn references_in_use(runtime: &Runtime) -> Result<Vec<String>> {
 }
 
 /// Fails if the runtime is no containerd, or has discarded the layers after unpacking them.
-async fn export(old: &Installation, names: &[&String], archive: &Path) -> Result<()> {
+async fn export(runtime: &Runtime, names: &[&String], archive: &Path) -> Result<()> {
     let partial = archive.with_added_extension("partial");
-    let socket = old.runtime_socket.to_string_lossy();
-    let target = partial.to_string_lossy();
-    let mut words = vec!["--address", &socket, "--namespace", "k8s.io", "images", "export"];
-    // Without this flag, ctr 2 needs the transfer service, which containerd 1.6 lacks. But ctr 1.6
-    // does not know the flag.
-    let help = run(Path::new("ctr"), &["images", "export", "--help"], "").await?;
-    if help.lines().any(|line| line.trim_start().starts_with("--local")) {
-        words.push("--local");
-    }
-    words.push(&target);
-    words.extend(names.iter().map(|name| name.as_str()));
-    let exported = run(Path::new("ctr"), &words, "").await;
+    let exported = ctr::export(runtime, names, &partial).await;
     if exported.is_err() {
         kontiki_files::remove_if_exists(&partial)?;
     }
