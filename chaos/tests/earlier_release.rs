@@ -23,8 +23,6 @@ use self::{
 /// The cluster version of release 0.3.0, which was the first to back up volumes and to keep the
 /// ports of the Ingress open during a restart.
 const VERSION_OF_0_3: u64 = 5;
-/// The timeout is raised because the test machine may be busy.
-const UPGRADE: &str = "upgrade --timeout=120s";
 
 #[test]
 fn a_cluster_is_upgraded_taken_back_upgraded_for_good_and_restored() -> Result<()> {
@@ -65,11 +63,23 @@ fn run(stage: &Stage) -> Result<()> {
 
     stage.progress.heading("A new worker joins with a token of the earlier release");
     stage.add_worker("w2", &agent_token)?;
-    backups.restore_namespace()?;
+    shop.expect_further_node()?;
     findings.extend(warnings.unexpected(Ports::StayOpen)?);
-    stage.progress.heading("The worker reboots");
-    shop.outlasts_reboot_of_worker()?;
-    backups.restore_cluster()?;
+
+    // From here on hosts lose power, which the others rightly warn of.
+    for host in ["w1", "s2"] {
+        shop.outlasts_reboot(host)?;
+    }
+    backups.restore_namespace()?;
+    findings.extend(warnings::errors(stage)?);
+    for host in ["s2", "s3", "w1", "w2"] {
+        stage.cluster.lab().power_off(host)?;
+    }
+    // Once the cluster version has risen, a restore with the old binary is the only way back.
+    for binary in [&stage.new, &stage.old] {
+        backups.restore_cluster(binary)?;
+        findings.extend(warnings::errors(stage)?);
+    }
     ensure!(findings.is_empty(), "{}", findings.join("\n"));
     Ok(())
 }
@@ -80,7 +90,7 @@ fn upgrade_with_a_way_back(stage: &Stage, old_version: u64) -> Result<()> {
     stage.install(&NODES, &stage.new)?;
     stage.administer("upgrade --dry-run")?;
     stage.all_run(&stage.old)?;
-    stage.administer(UPGRADE)?;
+    stage.administer("upgrade")?;
     stage.all_run(&stage.new)?;
     ensure!(stage.cluster_version()? == old_version, "the cluster version was not held");
     Ok(())
@@ -88,7 +98,7 @@ fn upgrade_with_a_way_back(stage: &Stage, old_version: u64) -> Result<()> {
 
 fn go_back(stage: &Stage, old_version: u64) -> Result<()> {
     stage.progress.heading("A rollback");
-    stage.administer(&format!("{UPGRADE} --rollback"))?;
+    stage.administer("upgrade --rollback")?;
     stage.all_run(&stage.old)?;
     ensure!(stage.cluster_version()? == old_version, "the cluster version has changed");
     Ok(())
@@ -98,11 +108,11 @@ fn go_back(stage: &Stage, old_version: u64) -> Result<()> {
 fn upgrade_for_good(stage: &Stage, old_version: u64) -> Result<()> {
     stage.progress.heading("An upgrade for good");
     stage.configure_servers("")?;
-    stage.administer(UPGRADE)?;
+    stage.administer("upgrade")?;
     stage.until("the cluster version rises", || {
         stage.cluster_version().is_ok_and(|version| version > old_version)
     })?;
-    let outcome = stage.administer(&format!("{UPGRADE} --rollback"));
+    let outcome = stage.administer("upgrade --rollback");
     let is_refused =
         outcome.as_ref().is_err_and(|error| error.to_string().contains("cannot go back"));
     ensure!(is_refused, "the rollback was not refused: {outcome:?}");

@@ -1,6 +1,6 @@
-//! The backups that the earlier release takes, and their restores with the new one.
+//! The backups that the earlier release takes, and their restores.
 
-use std::fs;
+use std::{fs, ops::RangeInclusive, path::Path};
 
 use anyhow::{Context, Result};
 
@@ -16,18 +16,21 @@ pub(super) struct Backups<'a> {
     file: String,
     /// The time of a backup with volumes at the destination, if the release takes such backups.
     with_volumes: Option<String>,
-    /// The records that the first pod of the StatefulSet had written before the backups.
-    records: u64,
+    /// How many records the first pod of the StatefulSet had on its volume during the backups.
+    /// Later backups have more.
+    records: RangeInclusive<u64>,
 }
 
 impl<'a> Backups<'a> {
     pub(super) fn take(stage: &'a Stage, shop: &Shop<'_>, version: u64) -> Result<Backups<'a>> {
-        let records = shop.first_journal()?.written;
+        let before = shop.first_journal()?.written;
         let with_volumes = (version >= VERSION_OF_0_3).then(|| back_up(stage)).transpose()?;
         let file = stage.file("old.backup");
         let passphrase = stage.file("passphrase");
         stage.administer(&format!("snapshot save {file} --passphrase-file={passphrase}"))?;
-        Ok(Backups { stage, file, with_volumes, records })
+        // A record is on the disk before it is counted.
+        let after = shop.first_journal()?.written + 1;
+        Ok(Backups { stage, file, with_volumes, records: before..=after })
     }
 
     /// Lets the running release add to the repositories that the other one has written, and read
@@ -46,27 +49,26 @@ impl<'a> Backups<'a> {
         let passphrase = stage.file("passphrase");
         let mut line =
             format!("restore {} -n books --to copy --passphrase-file={passphrase}", self.file);
-        let mut records = self.records;
+        let mut records = self.records.clone();
         if self.with_volumes.is_none() {
             line += " --allow-empty";
-            records = 0;
+            records = 0..=0;
         }
         stage.administer(&line)?;
         shop::has_secret(stage, "copy")?;
-        shop::finds_records(stage, "copy", "journal-0", records)
+        shop::finds_records(stage, "copy", "journal-0", &records)
     }
 
-    /// Loses all machines, and restores the cluster on an empty one at the first server's address.
-    pub(super) fn restore_cluster(&self) -> Result<()> {
+    /// Loses the first server, and restores the cluster on an empty machine at its address. The
+    /// other hosts have to be off.
+    pub(super) fn restore_cluster(&self, binary: &Path) -> Result<()> {
         let stage = self.stage;
         let lab = stage.cluster.lab();
-        stage.progress.heading("The cluster is restored from a backup of the earlier release");
-        for host in ["s1", "s2", "s3", "w1", "w2"] {
-            lab.power_off(host)?;
-        }
+        stage.progress.heading(&format!("{} restores the earlier cluster", binary.display()));
+        lab.power_off("s1")?;
         fs::remove_dir_all(stage.host("s1")?.disk())?;
         lab.power_on("s1")?;
-        stage.install(&["s1"], &stage.new)?;
+        stage.install(&["s1"], binary)?;
         let backup = match &self.with_volumes {
             Some(time) => format!("{time} --backup-dir={}", stage.file("backups")),
             None => self.file.clone(),
@@ -81,7 +83,10 @@ impl<'a> Backups<'a> {
         stage.until("the Ingress answers", || requests::ask_ingress(stage, "s1"))?;
         if self.with_volumes.is_some() {
             stage.administer("volume recover w1")?;
-            shop::finds_records(stage, "books", "journal-0", self.records)?;
+            // Release 0.3.0 takes the newest backup of each volume, whichever state was restored.
+            let newer = self.records.end() + 1..=u64::MAX;
+            let records = if binary == stage.old { &newer } else { &self.records };
+            shop::finds_records(stage, "books", "journal-0", records)?;
         }
         Ok(())
     }

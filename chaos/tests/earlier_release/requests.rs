@@ -13,6 +13,15 @@ const SUCCESS: &str = "0 200";
 /// The exit codes of curl for a connection that is refused, or closed before its response.
 const CONNECTION_LOST: [&str; 5] = ["7 ", "35 ", "52 ", "55 ", "56 "];
 
+const REQUESTS_PER_SECOND: usize = 4;
+/// Ports that may close are closed for a restart, and after a rollback for 5 seconds more.
+const CLOSED_SECONDS_MAX: usize = 10;
+/// New connections to the Ingress wait while their node restarts, for which `kontiki upgrade` allows
+/// this time.
+const INGRESS_SECONDS_MAX: &str = "25";
+/// The kernel serves node ports, so a restart must not delay them.
+const NODE_PORT_SECONDS_MAX: &str = "3";
+
 /// What a release does with the ports of the Ingress while a node restarts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ports {
@@ -39,11 +48,14 @@ impl<'a> Requests<'a> {
         let lan = stage.cluster.lab().lan();
         let mut clients = Vec::new();
         for node in NODES {
-            for (scheme, port) in [("https", 443), ("http", 30080)] {
+            for (scheme, port, seconds_max) in
+                [("https", 443, INGRESS_SECONDS_MAX), ("http", 30080, NODE_PORT_SECONDS_MAX)]
+            {
                 let name = format!("{node}-port-{port}");
                 let mut command = Command::new("curl");
-                command.args(curl_flags(stage, node)?);
-                command.args(["--rate", "4/s", "--http1.1", "--header", "Connection: close"]);
+                command.args(curl_flags(stage, node, seconds_max)?);
+                command.arg("--rate").arg(format!("{REQUESTS_PER_SECOND}/s"));
+                command.args(["--http1.1", "--header", "Connection: close"]);
                 command.args(["--output", "/dev/null"]);
                 // Unlike stdout, stderr is not buffered.
                 command.args(["--write-out", "%{stderr}%{exitcode} %{http_code}\n"]);
@@ -78,7 +90,9 @@ impl<'a> Requests<'a> {
             let mut failed = Vec::from_iter(lines.iter().filter(|line| *line != SUCCESS));
             sent += lines.len();
             lost += failed.len();
-            if may_close {
+            let outages = lines.split(|line| line == SUCCESS);
+            let longest_outage = outages.map(<[String]>::len).max().unwrap_or_default();
+            if may_close && longest_outage <= CLOSED_SECONDS_MAX * REQUESTS_PER_SECOND {
                 failed.retain(|line| !CONNECTION_LOST.iter().any(|code| line.starts_with(code)));
             }
             if !failed.is_empty() {
@@ -107,15 +121,14 @@ impl Drop for Client {
 
 /// Sends one request to a node's Ingress, and returns the response, which names the pod.
 pub(super) fn ask_ingress(stage: &Stage, node: &str) -> Result<String> {
-    let flags = curl_flags(stage, node)?;
+    let flags = curl_flags(stage, node, INGRESS_SECONDS_MAX)?;
     let mut words = vec!["curl", "--fail", "--show-error", "https://shop.example/"];
     words.extend(flags.iter().map(String::as_str));
     stage.cluster.lab().lan().run(&words)
 }
 
-/// Returns flags that send all requests to one node, and accept only the shop's certificate. The
-/// timeout is long, because new connections wait while a node restarts.
-fn curl_flags(stage: &Stage, node: &str) -> Result<Vec<String>> {
+/// Returns flags that send all requests to one node, and accept only the shop's certificate.
+fn curl_flags(stage: &Stage, node: &str, seconds_max: &str) -> Result<Vec<String>> {
     let roots = stage.file("ca.pem");
     let target = format!("::{}:", stage.host(node)?.address());
     let flags = [
@@ -123,7 +136,7 @@ fn curl_flags(stage: &Stage, node: &str) -> Result<Vec<String>> {
         "--noproxy",
         "*",
         "--max-time",
-        "60",
+        seconds_max,
         "--cacert",
         &roots,
         "--connect-to",

@@ -1,6 +1,8 @@
 //! The workloads of `shop.yaml`, and the checks that they work.
 
-use std::{collections::BTreeMap, fs, net::SocketAddr, time::Duration};
+use std::{
+    collections::BTreeMap, fmt::Debug, fs, net::SocketAddr, ops::RangeBounds, time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::pki::{Authority, CertificateRequest, Usage};
@@ -22,6 +24,7 @@ pub(super) struct Shop<'a> {
     stage: &'a Stage,
     web_replicas: usize,
     journal_replicas: usize,
+    nodes: usize,
     /// The containers of the last check, by the names of their pods.
     containers: BTreeMap<String, String>,
 }
@@ -49,8 +52,13 @@ impl<'a> Shop<'a> {
             "stringData": {"tls.crt": identity.chain_pem, "tls.key": identity.key_pem},
         });
         stage.cluster.apply(&secret.to_string())?;
-        let mut shop =
-            Shop { stage, web_replicas: 3, journal_replicas: 2, containers: BTreeMap::new() };
+        let mut shop = Shop {
+            stage,
+            web_replicas: 3,
+            journal_replicas: 2,
+            nodes: NODES.len(),
+            containers: BTreeMap::new(),
+        };
         shop.wait_until_all_serve()?;
         Ok(shop)
     }
@@ -77,7 +85,7 @@ impl<'a> Shop<'a> {
         let journals = format!("statefulset/journal -n books --replicas={}", self.journal_replicas);
         stage.old_client(&format!("scale {web}"))?;
         stage.old_client(&format!("scale {journals}"))?;
-        finds_records(stage, "books", &newest, records)?;
+        finds_records(stage, "books", &newest, &(records..))?;
         self.wait_until_all_serve()?;
 
         for (pod, container) in &containers {
@@ -88,17 +96,36 @@ impl<'a> Shop<'a> {
         Ok(())
     }
 
-    pub(super) fn outlasts_reboot_of_worker(&self) -> Result<()> {
+    /// Waits until a node that has joined runs its pod of the DaemonSet.
+    pub(super) fn expect_further_node(&mut self) -> Result<()> {
+        self.nodes += 1;
+        self.wait_until_all_serve()
+    }
+
+    /// Cuts a host's power. Its volumes must keep their records, and its pods must return with the
+    /// bundled containerd, whichever ran them before.
+    pub(super) fn outlasts_reboot(&mut self, host: &str) -> Result<()> {
         let stage = self.stage;
-        let pod = stage.get("pod journal-0 -n books")?;
-        ensure!(pod["spec"]["nodeName"] == "w1", "the first volume is not on the worker");
-        let records = self.first_journal()?.written;
-        stage.cluster.lab().power_off("w1")?;
-        stage.cluster.lab().power_on("w1")?;
-        stage.start("w1")?;
-        finds_records(stage, "books", "journal-0", records)?;
+        stage.progress.heading(&format!("{host} reboots"));
+        let mut journals = Vec::new();
+        for pod in (0..self.journal_replicas).map(|ordinal| format!("journal-{ordinal}")) {
+            if stage.get(&format!("pod {pod} -n books"))?["spec"]["nodeName"] == host {
+                journals.push((journal(stage, "books", &pod)?.written, pod));
+            }
+        }
+        ensure!(host != "w1" || !journals.is_empty(), "no volume is on the worker");
+        stage.cluster.lab().power_off(host)?;
+        stage.cluster.lab().power_on(host)?;
+        stage.start(host)?;
+        for (records, pod) in journals {
+            finds_records(stage, "books", &pod, &(records..))?;
+        }
+        // Until the host's own pod answers, the API may still show the pods as they were.
         stage.until("all nodes serve the Secret", || self.visitors_have_the_secret())?;
-        stage.until("the worker's Ingress answers", || requests::ask_ingress(stage, "w1")).map(drop)
+        self.wait_until_all_serve()?;
+        let shims = stage.host(host)?.run(&["pgrep", "--list-full", "^containerd-shim"])?;
+        ensure!(shims.lines().all(|shim| shim.contains("/programs/")), "{host} runs {shims}");
+        Ok(())
     }
 
     /// Asks the pod that runs from the earlier release's time until the worker reboots.
@@ -118,6 +145,9 @@ impl<'a> Shop<'a> {
                     let response = requests::ask_ingress(stage, node)?;
                     unseen.retain(|pod| !response.contains(*pod));
                 }
+                // The pods of a host that has rebooted may be replaced meanwhile.
+                let present = self.ready_containers()?;
+                unseen.retain(|pod| present.contains_key(*pod));
                 ensure!(unseen.is_empty(), "{unseen:?} have not answered");
                 Ok(())
             })?;
@@ -144,7 +174,7 @@ impl<'a> Shop<'a> {
             let container = format!("{} {}", status["containerID"], status["restartCount"]);
             containers.insert(name, container);
         }
-        let expected = self.web_replicas + self.journal_replicas + NODES.len();
+        let expected = self.web_replicas + self.journal_replicas + self.nodes;
         ensure!(containers.len() == expected, "expected {expected} pods: {containers:#?}");
         Ok(containers)
     }
@@ -166,11 +196,16 @@ pub(super) fn has_secret(stage: &Stage, namespace: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits until a pod has started on a volume with at least so many records.
-pub(super) fn finds_records(stage: &Stage, namespace: &str, pod: &str, records: u64) -> Result<()> {
-    stage.until(&format!("{namespace}/{pod} finds its {records} records"), || {
+/// Waits until a pod has started on a volume with a number of records in this range.
+pub(super) fn finds_records(
+    stage: &Stage,
+    namespace: &str,
+    pod: &str,
+    records: &(impl RangeBounds<u64> + Debug),
+) -> Result<()> {
+    stage.until(&format!("{namespace}/{pod} finds {records:?} records"), || {
         let journal = journal(stage, namespace, pod)?;
-        ensure!(journal.found >= records, "{journal:?}");
+        ensure!(records.contains(&journal.found), "{journal:?}");
         Ok(())
     })
 }

@@ -4,10 +4,7 @@ use std::{collections::BTreeMap, fs};
 
 use anyhow::Result;
 
-use super::{
-    requests::Ports,
-    stage::{NODES, Stage},
-};
+use super::{requests::Ports, stage::Stage};
 
 /// Parts of the warnings that are expected.
 const EXPECTED: &[&str] = &[
@@ -20,7 +17,7 @@ const PORT_IS_KEPT: &str = "cannot serve Ingress on port";
 
 pub(super) struct Warnings<'a> {
     stage: &'a Stage,
-    lines_checked: BTreeMap<&'static str, usize>,
+    lines_checked: BTreeMap<&'a str, usize>,
 }
 
 impl<'a> Warnings<'a> {
@@ -34,8 +31,7 @@ impl<'a> Warnings<'a> {
     /// Returns the unexpected warnings since the last call.
     pub(super) fn unexpected(&mut self, ports: Ports) -> Result<Vec<String>> {
         let mut found = Vec::new();
-        for host in NODES {
-            let log = fs::read_to_string(self.stage.host(host)?.disk().join("kontiki.log"))?;
+        for (host, log) in logs(self.stage)? {
             let checked = self.lines_checked.insert(host, log.lines().count()).unwrap_or(0);
             let lines = log.lines().skip(checked).filter(|line| is_unexpected(line, ports));
             found.extend(lines.map(|line| format!("{host} logged {line}")));
@@ -44,8 +40,34 @@ impl<'a> Warnings<'a> {
     }
 }
 
+/// Returns all errors and panics in the hosts' logs. Not even a lost host explains one.
+pub(super) fn errors(stage: &Stage) -> Result<Vec<String>> {
+    let mut found = Vec::new();
+    for (host, log) in logs(stage)? {
+        let lines = log.lines().filter(|line| is_error(line));
+        found.extend(lines.map(|line| format!("{host} logged {line}")));
+    }
+    Ok(found)
+}
+
+/// Returns the name and the log of each host whose service has been started.
+fn logs(stage: &Stage) -> Result<Vec<(&str, String)>> {
+    let mut logs = Vec::new();
+    for host in stage.cluster.lab().hosts() {
+        let file = host.disk().join("kontiki.log");
+        if file.exists() {
+            logs.push((host.name(), fs::read_to_string(file)?));
+        }
+    }
+    Ok(logs)
+}
+
+fn is_error(line: &str) -> bool {
+    line.contains(" ERROR ") || line.contains("panicked")
+}
+
 fn is_unexpected(line: &str, ports: Ports) -> bool {
-    let is_severe = [" WARN ", " ERROR ", "panicked"].iter().any(|mark| line.contains(mark));
+    let is_severe = is_error(line) || line.contains(" WARN ");
     let is_kept_port = ports == Ports::MayClose && line.contains(PORT_IS_KEPT);
     is_severe && !is_kept_port && !EXPECTED.iter().any(|part| line.contains(part))
 }
