@@ -12,6 +12,8 @@ use super::{
 
 pub(super) struct Backups<'a> {
     stage: &'a Stage,
+    /// The cluster version of the earlier release.
+    version: u64,
     /// The file of `kontiki snapshot save`.
     file: String,
     /// The time of a backup with volumes at the destination, if the release takes such backups.
@@ -30,7 +32,7 @@ impl<'a> Backups<'a> {
         stage.administer(&format!("snapshot save {file} --passphrase-file={passphrase}"))?;
         // A record is on the disk before it is counted.
         let after = shop.first_journal()?.written + 1;
-        Ok(Backups { stage, file, with_volumes, records: before..=after })
+        Ok(Backups { stage, version, file, with_volumes, records: before..=after })
     }
 
     /// Lets the running release add to the repositories that the other one has written, and read
@@ -85,7 +87,8 @@ impl<'a> Backups<'a> {
             stage.administer("volume recover w1")?;
             // Release 0.3.0 takes the newest backup of each volume, whichever state was restored.
             let newer = self.records.end() + 1..=u64::MAX;
-            let records = if binary == stage.old { &newer } else { &self.records };
+            let takes_newest = binary == stage.old && self.version == VERSION_OF_0_3;
+            let records = if takes_newest { &newer } else { &self.records };
             shop::finds_records(stage, "books", "journal-0", records)?;
         }
         Ok(())

@@ -138,16 +138,14 @@ impl<'a> Shop<'a> {
         self.containers = stage.until("all pods are ready", || self.ready_containers())?;
         stage.until("all nodes serve the Secret", || self.visitors_have_the_secret())?;
         for node in NODES {
-            let mut unseen = Vec::from_iter(self.containers.keys());
-            unseen.retain(|pod| pod.starts_with("web-"));
+            let mut responses = String::new();
             stage.until(&format!("the Ingress of {node} reaches all pods"), || {
                 for _ in 0..self.web_replicas {
-                    let response = requests::ask_ingress(stage, node)?;
-                    unseen.retain(|pod| !response.contains(*pod));
+                    responses += &requests::ask_ingress(stage, node)?;
                 }
                 // The pods of a host that has rebooted may be replaced meanwhile.
-                let present = self.ready_containers()?;
-                unseen.retain(|pod| present.contains_key(*pod));
+                let mut unseen = Vec::from_iter(self.ready_containers()?.into_keys());
+                unseen.retain(|pod| pod.starts_with("web-") && !responses.contains(pod));
                 ensure!(unseen.is_empty(), "{unseen:?} have not answered");
                 Ok(())
             })?;
