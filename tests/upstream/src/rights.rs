@@ -115,12 +115,13 @@ pub async fn compare(pair: &Pair) -> Result<Report> {
             let (expected, found) = both?;
             report.compared += 1;
             let is_read = ["get", "list", "watch"].contains(verb);
-            // Two differences are expected for nodes. Kontiki allows the reads in `READ_BY_NODES`.
-            // It also denies writes to other Nodes during authorization, whereas Kubernetes does so
-            // in admission.
+            let gets_lease = *verb == "get" && subject == "leases coordination.k8s.io";
+            // Some differences are expected for nodes. Kontiki allows the reads in `READ_BY_NODES`,
+            // and getting other nodes' Leases. It also denies writes to other Nodes during
+            // authorization, whereas Kubernetes does so in admission.
             let is_listed = *name == "node"
                 && if found {
-                    is_read && READ_BY_NODES.contains(&subject.as_str())
+                    gets_lease || (is_read && READ_BY_NODES.contains(&subject.as_str()))
                 } else {
                     !is_read && subject.starts_with("nodes") && *object != "mine"
                 };

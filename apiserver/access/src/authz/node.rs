@@ -1,5 +1,5 @@
 //! The node authorizer: a node may access its own Node, Lease and pods, and the objects that they
-//! refer to.
+//! refer to. It may also read other Nodes and get their Leases.
 //!
 //! The ClusterRole `system:node` is narrowed to the node that sends the request, so that stolen
 //! node credentials do not expose the Secrets of other nodes. The admission plugin NodeRestriction

@@ -37,6 +37,8 @@ pub(super) struct Case<'a> {
     pub(super) are_refusals: bool,
     /// Whether the writes so far have used several versions of the kind.
     pub(super) mixes_versions: bool,
+    /// Whether the judged server has changed the stored object.
+    pub(super) is_written: bool,
 }
 
 impl Case<'_> {
@@ -54,6 +56,11 @@ impl Case<'_> {
         let is_strategic = self.request.content_type.contains("strategic");
         let has_loose_keys = kind == "ServiceAccount"
             && (place.contains(".secrets") || place.starts_with("code 400"));
+        let applies_ignored_status = self.request.content_type.contains("apply")
+            && step.subresource.is_empty()
+            && !self.request.body["status"].is_null();
+        let has_only_new_time =
+            place.ends_with(".managedFields.time") && reference == r#""<now>""# && !self.is_written;
         let reasons = [
             (are_refusals || place.starts_with("code 409")) && has(Twist::OtherUid),
             is_lossy && self.mixes_versions,
@@ -67,6 +74,7 @@ impl Case<'_> {
             place.ends_with(".managedFields") && reference == "null" && !has(Twist::NoManagers),
             of_managers && step.subresource == "scale" && step.edits.is_empty(),
             (of_versions || is_lenient) && self.has_empty_collection(),
+            has_only_new_time && applies_ignored_status,
             of_deletion && (place.ends_with(".finalizers") || has(Twist::DryRun)),
             step.subresource == "scale" && place.contains("instead of 415"),
             kind == "Service" && step.subresource == "status" && place.starts_with("code 404"),

@@ -71,6 +71,7 @@ impl Runner<'_> {
                     difference: &difference,
                     are_refusals,
                     mixes_versions,
+                    is_written: found.is_written,
                 })
                 .is_listed()
                 {
