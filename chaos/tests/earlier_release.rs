@@ -63,7 +63,7 @@ fn run(stage: &Stage) -> Result<()> {
 
     stage.progress.heading("A new worker joins with a token of the earlier release");
     stage.add_worker("w2", &agent_token)?;
-    shop.expect_further_node()?;
+    shop.expect_further_node("w2")?;
     findings.extend(warnings.unexpected(Ports::StayOpen)?);
 
     // From here on hosts lose power, which the others rightly warn of.

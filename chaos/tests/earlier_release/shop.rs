@@ -24,7 +24,7 @@ pub(super) struct Shop<'a> {
     stage: &'a Stage,
     web_replicas: usize,
     journal_replicas: usize,
-    nodes: usize,
+    nodes: Vec<&'static str>,
     /// The containers of the last check, by the names of their pods.
     containers: BTreeMap<String, String>,
 }
@@ -56,7 +56,7 @@ impl<'a> Shop<'a> {
             stage,
             web_replicas: 3,
             journal_replicas: 2,
-            nodes: NODES.len(),
+            nodes: NODES.into(),
             containers: BTreeMap::new(),
         };
         shop.wait_until_all_serve()?;
@@ -96,9 +96,9 @@ impl<'a> Shop<'a> {
         Ok(())
     }
 
-    /// Waits until a node that has joined runs its pod of the DaemonSet.
-    pub(super) fn expect_further_node(&mut self) -> Result<()> {
-        self.nodes += 1;
+    /// Waits until a node that has joined serves its pod of the DaemonSet, and the Ingress.
+    pub(super) fn expect_further_node(&mut self, node: &'static str) -> Result<()> {
+        self.nodes.push(node);
         self.wait_until_all_serve()
     }
 
@@ -137,7 +137,7 @@ impl<'a> Shop<'a> {
         let stage = self.stage;
         self.containers = stage.until("all pods are ready", || self.ready_containers())?;
         stage.until("all nodes serve the Secret", || self.visitors_have_the_secret())?;
-        for node in NODES {
+        for node in &self.nodes {
             let mut responses = String::new();
             stage.until(&format!("the Ingress of {node} reaches all pods"), || {
                 for _ in 0..self.web_replicas {
@@ -172,14 +172,14 @@ impl<'a> Shop<'a> {
             let container = format!("{} {}", status["containerID"], status["restartCount"]);
             containers.insert(name, container);
         }
-        let expected = self.web_replicas + self.journal_replicas + self.nodes;
+        let expected = self.web_replicas + self.journal_replicas + self.nodes.len();
         ensure!(containers.len() == expected, "expected {expected} pods: {containers:#?}");
         Ok(containers)
     }
 
     fn visitors_have_the_secret(&self) -> Result<()> {
         let network = self.stage.cluster.lab().lan().network()?;
-        for node in NODES {
+        for node in &self.nodes {
             let host_port = SocketAddr::new(self.stage.host(node)?.address(), 8081);
             let word = prober::get(&network, host_port, "/config", REQUEST_MAX)?;
             ensure!(word == WORD, "the pod on {node} has {word:?}");
