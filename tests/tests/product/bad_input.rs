@@ -10,10 +10,13 @@ use kontiki_tests::{
     server::Server,
 };
 
-fn one_sentence(stderr: &str) {
+/// Returns the only line besides the log, in which a release first says that it has unpacked its
+/// programs.
+fn one_sentence(stderr: &str) -> &str {
     let lines: Vec<&str> = stderr.lines().filter(|line| !line.contains(" INFO ")).collect();
     assert_eq!(lines.len(), 1, "one line, not: {stderr}");
     assert!(!stderr.contains("panicked") && !stderr.contains("stack backtrace"), "{stderr}");
+    lines[0]
 }
 
 #[test]
@@ -48,8 +51,8 @@ fn invalid_settings_are_reported_with_their_value() -> Result<()> {
         }
         let finished = run_kontiki(&arguments)?;
         assert_eq!(finished.code, Some(1), "{arguments:?}: {}", finished.stderr);
-        assert!(finished.stderr.starts_with(expected), "{arguments:?}: {}", finished.stderr);
-        one_sentence(&finished.stderr);
+        let sentence = one_sentence(&finished.stderr);
+        assert!(sentence.starts_with(expected), "{arguments:?}: {sentence}");
     }
     Ok(())
 }
