@@ -1,6 +1,6 @@
 //! Decides, without I/O, which nodes are overdue and which machines are unreachable.
 //!
-//! Every server has an [`Observer`]. The leader collects their [`Report`]s and calls [`judge`].
+//! Every server has an [`Observer`]. The leader collects their [`Report`]s and calls [`judge()`].
 //! Reports contain durations only, so the servers' clocks need not agree.
 
 mod canary;

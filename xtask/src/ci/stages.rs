@@ -106,6 +106,7 @@ fn rustdoc(run: &Run<'_>) -> Result<()> {
     run_command(
         run.environment
             .cargo(["doc", "--workspace", "--no-deps", "--document-private-items", "--locked"])
+            .arg("--keep-going")
             // Private items are documented here too, so that links to them lead somewhere.
             .env("RUSTDOCFLAGS", "--deny warnings --allow rustdoc::private_intra_doc_links"),
     )
