@@ -96,7 +96,7 @@ impl<'a> Shop<'a> {
         Ok(())
     }
 
-    /// Waits until a node that has joined serves its pod of the DaemonSet, and the Ingress.
+    /// Waits until a new node's Ingress and its pod of the DaemonSet answer.
     pub(super) fn expect_further_node(&mut self, node: &'static str) -> Result<()> {
         self.nodes.push(node);
         self.wait_until_all_serve()

@@ -10,13 +10,10 @@ use kontiki_tests::{
     server::Server,
 };
 
-/// Returns the only line besides the log, in which a release first says that it has unpacked its
-/// programs.
-fn one_sentence(stderr: &str) -> &str {
+fn one_sentence(stderr: &str) {
     let lines: Vec<&str> = stderr.lines().filter(|line| !line.contains(" INFO ")).collect();
     assert_eq!(lines.len(), 1, "one line, not: {stderr}");
     assert!(!stderr.contains("panicked") && !stderr.contains("stack backtrace"), "{stderr}");
-    lines[0]
 }
 
 #[test]
@@ -51,8 +48,11 @@ fn invalid_settings_are_reported_with_their_value() -> Result<()> {
         }
         let finished = run_kontiki(&arguments)?;
         assert_eq!(finished.code, Some(1), "{arguments:?}: {}", finished.stderr);
-        let sentence = one_sentence(&finished.stderr);
-        assert!(sentence.starts_with(expected), "{arguments:?}: {sentence}");
+        // A release unpacks its programs before it checks the token.
+        let is_unpacking = |line: &&str| line.contains("unpacked the bundled programs");
+        let first = finished.stderr.lines().find(|line| !is_unpacking(line)).unwrap_or_default();
+        assert!(first.starts_with(expected), "{arguments:?}: {}", finished.stderr);
+        one_sentence(&finished.stderr);
     }
     Ok(())
 }
