@@ -174,7 +174,7 @@ pub fn restore(
     restore_above(backup, store, name, Revision(0))
 }
 
-/// Like [`restore()`], for a store whose clients may know revisions up to `known` from another one.
+/// Like [`restore()`], when clients may know revisions up to `known` from another store.
 pub fn restore_above(
     backup: &Path,
     store: &Path,
