@@ -109,7 +109,7 @@ impl<'a> Revisions<'a> {
     ) -> Current {
         let template = owner.to_value()["spec"]["template"].take();
         let data = data::from_template(&template);
-        let next = self.all.last().map_or(1, |latest| number(latest) + 1);
+        let next = self.all.last().map_or(1, |latest| number(latest).saturating_add(1));
         let Some(found) = self.with_data(&data) else {
             return create(cache, owner, hash_label, collision_count, &data, next);
         };
@@ -198,7 +198,7 @@ fn create<T: Object>(
             // gone.
             return Current { name, hash, collision_count, write: None };
         }
-        collision_count += 1;
+        collision_count = collision_count.wrapping_add(1);
     };
     let template = &data["spec"]["template"]["metadata"]["labels"];
     let labels = template.as_object().into_iter().flatten();

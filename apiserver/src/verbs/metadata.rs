@@ -142,7 +142,9 @@ pub fn keep_system_fields(
 
 /// Increments `metadata.generation`: the spec has changed.
 pub fn increment_generation(object: &mut Value) {
-    let next = meta::generation(object) + 1;
+    // The creator chooses the first generation of some kinds. A negative one would fail each later
+    // update, also the removal of a finalizer.
+    let next = meta::generation(object).saturating_add(1);
     meta::metadata_mut(object).insert("generation", next.into());
 }
 

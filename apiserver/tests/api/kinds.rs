@@ -36,6 +36,37 @@ async fn deployment_revision_annotation_can_be_written_with_status() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_of_the_highest_generation_can_be_changed_and_deleted() {
+    const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let drivers = "/apis/storage.k8s.io/v1/csidrivers";
+    let metadata = json!({"name": "d", "generation": i64::MAX, "finalizers": ["example.com/hold"]});
+    admin.create(drivers, &json!({"metadata": metadata})).await.ok();
+    let driver = format!("{drivers}/d");
+    let changed = admin.merge(&driver, &json!({"spec": {"podInfoOnMount": true}})).await.ok();
+    assert_eq!(changed["metadata"]["generation"], i64::MAX);
+    assert_eq!(admin.delete(&driver).await.ok()["metadata"]["generation"], i64::MAX);
+    admin.merge(&driver, &json!({"metadata": {"finalizers": null}})).await.ok();
+    assert_eq!(admin.get(&driver).await.code, 404);
+
+    let sets = "/apis/apps/v1/namespaces/default/daemonsets";
+    let annotations = json!({TEMPLATE_GENERATION: i64::MAX.to_string()});
+    let set = json!({"metadata": {"name": "d", "annotations": annotations}, "spec": {
+        "selector": {"matchLabels": {"a": "d"}},
+        "template": {
+            "metadata": {"labels": {"a": "d"}},
+            "spec": {"containers": [{"name": "c", "image": "i"}]},
+        },
+    }});
+    admin.create(sets, &set).await.ok();
+    let patch = json!({"spec": {"template": {"spec": {"hostname": "other"}}}});
+    let changed = admin.merge(&format!("{sets}/d"), &patch).await.ok();
+    assert_eq!(changed["metadata"]["annotations"], annotations);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn autoscaler_is_served_in_two_versions() {
     let cluster = Cluster::start().await;
     let admin = cluster.admin();

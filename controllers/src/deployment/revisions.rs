@@ -145,7 +145,7 @@ impl<'a> Revisions<'a> {
     pub(super) fn new_revision(&self) -> i64 {
         let newest_old = self.old.iter().map(Revision::revision).max().unwrap_or(0);
         let own = self.new.as_ref().map_or(0, Revision::revision);
-        own.max(newest_old + 1)
+        own.max(newest_old.saturating_add(1))
     }
 
     /// Updates annotations and `minReadySeconds` of the new ReplicaSet. After an undo this gives an

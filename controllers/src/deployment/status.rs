@@ -27,7 +27,7 @@ pub(super) fn plan(
     let old = deployment.status.clone().unwrap_or_default();
     let mut status = count(deployment, &old, revisions);
     if revisions.collision {
-        status.collision_count = Some(old.collision_count.unwrap_or(0) + 1);
+        status.collision_count = Some(old.collision_count.unwrap_or(0).wrapping_add(1));
     }
     let conditions = status.conditions.get_or_insert_default();
     set(conditions, availability(budget, status.available_replicas.unwrap_or(0)), context);

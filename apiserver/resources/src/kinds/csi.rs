@@ -3,7 +3,7 @@
 
 use kontiki_api::{
     field::{Error, Errors},
-    names,
+    meta, names,
 };
 use kontiki_json::{Value, json};
 
@@ -64,7 +64,7 @@ pub(super) static CSI_DRIVERS: StrategyHooks = StrategyHooks {
         drop_disabled_fields(driver, old);
         // A CSIDriver has no generation until its spec first changes.
         if driver["spec"] != old["spec"] {
-            driver["metadata"]["generation"] = (kontiki_api::meta::generation(old) + 1).into();
+            driver["metadata"]["generation"] = meta::generation(old).saturating_add(1).into();
         }
     },
     validate_update: |errors, new, old| {

@@ -40,7 +40,7 @@ pub(super) static STRATEGY: StrategyHooks = StrategyHooks {
         let before = meta::annotation(old, TEMPLATE_GENERATION);
         let before: i64 = before.and_then(|text| text.parse().ok()).unwrap_or(1);
         let changed = object["spec"]["template"] != old["spec"]["template"];
-        set_template_generation(object, before + i64::from(changed));
+        set_template_generation(object, before.saturating_add(i64::from(changed)));
     },
     prepare_for_status_update: |object, old| {
         if let Some(before) = meta::annotation(old, TEMPLATE_GENERATION) {
