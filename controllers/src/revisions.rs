@@ -109,11 +109,12 @@ impl<'a> Revisions<'a> {
     ) -> Current {
         let template = owner.to_value()["spec"]["template"].take();
         let data = data::from_template(&template);
-        let next = self.all.last().map_or(1, |latest| number(latest).saturating_add(1));
+        let latest = self.all.last().map_or(0, |latest| number(latest));
+        let next = latest.saturating_add(1);
         let Some(found) = self.with_data(&data) else {
             return create(cache, owner, hash_label, collision_count, &data, next);
         };
-        let is_latest = number(found) + 1 == next;
+        let is_latest = number(found) == latest;
         Current {
             name: found.name().to_owned(),
             hash: hash_of(found, hash_label),

@@ -329,6 +329,26 @@ mod tests {
     }
 
     #[test]
+    fn pods_whose_requests_overflow_leave_the_right_sums() {
+        let mut cache = cache();
+        cache.set_placed(pod("small", 0, Some("n")));
+        let huge = ["a", "b"].map(|name| {
+            let mut huge = pod(name, 0, Some("n"));
+            let requests = &mut Arc::make_mut(&mut huge).requests;
+            requests.effective.milli_cpu = 7 << 60;
+            requests.non_zero.milli_cpu = 7 << 60;
+            cache.set_placed(huge.clone());
+            huge
+        });
+        assert_eq!(taken(&cache), i64::MAX);
+        for pod in huge {
+            cache.remove_pod(&pod.key);
+        }
+        assert_eq!(taken(&cache), 1000);
+        assert_eq!(cache.snapshot.node(0).non_zero_requested.milli_cpu, 1000);
+    }
+
+    #[test]
     fn assumed_pod_is_counted_once_after_confirmation() {
         let mut cache = cache();
         cache.assume(pod("a", 0, None), 0, Duration::ZERO);

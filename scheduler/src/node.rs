@@ -153,8 +153,7 @@ impl NodeInfo {
 
     pub(crate) fn add(&mut self, pod: Arc<PodInfo>) {
         self.requested.add(pod.requested());
-        self.non_zero_requested.milli_cpu += pod.requests.non_zero.milli_cpu;
-        self.non_zero_requested.memory += pod.requests.non_zero.memory;
+        self.non_zero_requested = self.non_zero_requested.plus(pod.requests.non_zero);
         self.ports.extend(pod.host_ports.iter().cloned());
         self.claims.extend(pod.claim_keys().cloned());
         self.pods.push(pod);
@@ -163,9 +162,7 @@ impl NodeInfo {
     pub(crate) fn remove(&mut self, key: &PodKey) -> Option<Arc<PodInfo>> {
         let index = self.pods.iter().position(|pod| pod.key == *key)?;
         let pod = self.pods.swap_remove(index);
-        self.requested.subtract(pod.requested());
-        self.non_zero_requested.milli_cpu -= pod.requests.non_zero.milli_cpu;
-        self.non_zero_requested.memory -= pod.requests.non_zero.memory;
+        self.subtract_requests(&pod);
         for port in &pod.host_ports {
             if let Some(index) = self.ports.iter().position(|p| p == port) {
                 self.ports.swap_remove(index);
@@ -177,5 +174,22 @@ impl NodeInfo {
             }
         }
         Some(pod)
+    }
+
+    /// A sum that has reached the highest number has lost its excess, so it is added up again.
+    /// Pods that name their node can request that much.
+    fn subtract_requests(&mut self, removed: &PodInfo) {
+        if self.requested.is_saturated() || self.non_zero_requested.is_saturated() {
+            self.requested = Resources::default();
+            self.non_zero_requested = CpuAndMemory::default();
+            for pod in &self.pods {
+                self.requested.add(pod.requested());
+                self.non_zero_requested = self.non_zero_requested.plus(pod.requests.non_zero);
+            }
+        } else {
+            self.requested.subtract(removed.requested());
+            self.non_zero_requested.milli_cpu -= removed.requests.non_zero.milli_cpu;
+            self.non_zero_requested.memory -= removed.requests.non_zero.memory;
+        }
     }
 }

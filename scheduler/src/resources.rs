@@ -84,6 +84,12 @@ impl Resources {
         self.combine(other, |mine, theirs| mine.saturating_sub(theirs));
     }
 
+    /// Whether a sum may have been cut off at the highest number.
+    pub(crate) fn is_saturated(&self) -> bool {
+        let amounts = [&self.milli_cpu, &self.memory, &self.ephemeral_storage];
+        amounts.into_iter().chain(self.scalars.values()).any(|amount| *amount == i64::MAX)
+    }
+
     /// Raises every amount to at least the other's.
     pub fn raise_to(&mut self, other: &Resources) {
         self.combine(other, i64::max);
@@ -121,6 +127,20 @@ pub struct CpuAndMemory {
     pub milli_cpu: i64,
     /// Bytes of memory.
     pub memory: i64,
+}
+
+impl CpuAndMemory {
+    pub(crate) fn plus(self, other: CpuAndMemory) -> CpuAndMemory {
+        CpuAndMemory {
+            milli_cpu: self.milli_cpu.saturating_add(other.milli_cpu),
+            memory: self.memory.saturating_add(other.memory),
+        }
+    }
+
+    /// Whether a sum may have been cut off at the highest number.
+    pub(crate) fn is_saturated(self) -> bool {
+        self.milli_cpu == i64::MAX || self.memory == i64::MAX
+    }
 }
 
 impl PodRequests {

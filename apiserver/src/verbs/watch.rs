@@ -157,7 +157,8 @@ fn selection(context: &RequestContext, resource: &Resource) -> Result<Selection,
 fn duration(state: &ServerState, context: &RequestContext) -> Duration {
     let asked = context.query.get("timeoutSeconds").and_then(|text| text.parse().ok());
     match asked {
-        Some(seconds) if seconds > 0 => Duration::from_secs(seconds),
+        // A longer time can lie beyond the clock's range.
+        Some(seconds @ 1..) => Duration::from_secs(u64::min(seconds, u32::MAX.into())),
         _ => state.options.min_request_timeout.mul_f64(1.0 + rand::random::<f64>()),
     }
 }

@@ -142,6 +142,17 @@ async fn watch_ends_after_timeout_seconds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watch_with_the_longest_timeout_sends_events() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let uri = format!("{CONFIG_MAPS}?watch=true&timeoutSeconds={}", i64::MAX);
+    let mut watch = admin.watch(&uri).await;
+    let revision = admin.create(CONFIG_MAPS, &config_map("a")).await.revision;
+    assert_eq!(watch.event().await, format!("ADDED a @{revision}"));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_sends_bookmark_before_its_end() {
     let cluster = Cluster::start().await;
     let admin = cluster.admin();

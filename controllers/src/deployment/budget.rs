@@ -60,7 +60,7 @@ impl Budget {
 
     /// The greatest number of pods.
     pub(super) fn max_total(&self) -> i32 {
-        self.replicas + self.max_surge
+        self.replicas.saturating_add(self.max_surge)
     }
 
     /// The smallest number of available pods.

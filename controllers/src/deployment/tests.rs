@@ -48,6 +48,21 @@ fn rolling_update_scales_up_by_max_surge() {
 }
 
 #[test]
+fn rolling_update_with_the_highest_surge_and_revision_starts_all_pods() {
+    check_moves(
+        "
+        deployment web replicas=3 surge=2147483647 unavailable=0 template=B generation=2
+        replicaset web-a owner=web replicas=3 template=A revision=9223372036854775807 desired=3
+        ",
+        &expect![[r#"
+            create ReplicaSet web-5468bb5c5f
+              ScalingReplicaSet: Scaled up replica set web-5468bb5c5f from 0 to 3
+            because web-5468bb5c5f has 0 of 3 replicas available
+            recheck after 600 s"#]],
+    );
+}
+
+#[test]
 fn rolling_update_waits_for_the_surge_pod() {
     check_moves(
         "

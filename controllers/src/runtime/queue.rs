@@ -22,6 +22,9 @@ const BACKOFF_LIMIT: Duration = Duration::from_secs(60);
 const BATCH_PERIOD_MIN: Duration = Duration::from_millis(5);
 /// How long a minor change waits for one that it can be written with.
 const MINOR_WAIT: Duration = Duration::from_secs(1);
+/// Users can choose deadlines that lie beyond the clock's range. An early attempt only sets the
+/// timer again.
+const TIMER_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// When a key is due again after an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -226,7 +229,7 @@ impl State {
     fn set_timer(&mut self, key: &Key, delay: Option<Duration>) {
         self.timers.remove(key);
         if let Some(delay) = delay {
-            self.timers.insert(key.clone(), Instant::now() + delay);
+            self.timers.insert(key.clone(), Instant::now() + delay.min(TIMER_MAX));
         }
     }
 
@@ -286,6 +289,19 @@ mod tests {
         assert_eq!(queue.next().await, key("b"));
         queue.done(&key("a"), Next::Recheck(None), Duration::ZERO);
         assert_eq!(queue.next().await, key("a"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_recheck_beyond_the_clocks_range_comes_after_a_year() {
+        let queue = Queue::new("test");
+        queue.open();
+        queue.add([key("a")]);
+        queue.next().await;
+        let start = Instant::now();
+        let delay = Duration::from_secs(i64::MAX.unsigned_abs());
+        queue.done(&key("a"), Next::Recheck(Some(delay)), Duration::ZERO);
+        assert_eq!(queue.next().await, key("a"));
+        assert_eq!(start.elapsed().as_secs(), TIMER_MAX.as_secs());
     }
 
     #[tokio::test(start_paused = true)]

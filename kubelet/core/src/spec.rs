@@ -192,9 +192,10 @@ pub fn as_container(ephemeral: &EphemeralContainer) -> Container {
     }
 }
 
-/// A duration from the API's seconds. Negative values count as zero.
+/// A duration from the API's seconds. Negative values count as zero. It lasts at most 136 years,
+/// because the API allows more than our clock and containerd's can count.
 pub fn seconds_or_zero(seconds: i64) -> Duration {
-    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+    Duration::from_secs(seconds.clamp(0, u32::MAX.into()).unsigned_abs())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -245,6 +246,12 @@ mod tests {
     use k8s_openapi::api::core::v1::ContainerRestartRuleOnExitCodes;
 
     use super::*;
+
+    #[test]
+    fn seconds_stay_within_the_range_of_clocks() {
+        let seconds = [i64::MIN, -1, 30, i64::MAX].map(|given| seconds_or_zero(given).as_secs());
+        assert_eq!(seconds, [0, 0, 30, 4_294_967_295]);
+    }
 
     fn rule(operator: &str, values: &[i32]) -> ContainerRestartRule {
         ContainerRestartRule {

@@ -6,7 +6,10 @@ use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
 use kontiki_api::Object;
 use kontiki_base::{backoff::Backoff, errors::error_chain};
-use kontiki_kubelet_core::{labels, spec::DEFAULT_GRACE_PERIOD};
+use kontiki_kubelet_core::{
+    labels,
+    spec::{DEFAULT_GRACE_PERIOD, seconds_or_zero},
+};
 
 use crate::{
     logs,
@@ -77,7 +80,7 @@ async fn remove_pod(context: &Context, uid: &str, sandboxes: &[&cri::PodSandbox]
     let seconds = sandboxes
         .first()
         .and_then(|sandbox| sandbox.annotations.get(labels::GRACE_PERIOD)?.parse().ok());
-    let grace = seconds.map_or(DEFAULT_GRACE_PERIOD, Duration::from_secs);
+    let grace = seconds.map_or(DEFAULT_GRACE_PERIOD, seconds_or_zero);
     let containers = context.runtime.containers(Some(uid)).await.unwrap_or_default();
     let running = containers
         .iter()

@@ -57,8 +57,8 @@ fn improvement(without: i64, with: i64) -> i64 {
 /// Standard deviation of the two used fractions: half their distance.
 fn deviation(node: &NodeInfo, cpu: i64, memory: i64) -> i64 {
     let offered = &node.summary.allocatable;
-    let cpu = fraction(node.requested.milli_cpu + cpu, offered.milli_cpu);
-    let memory = fraction(node.requested.memory + memory, offered.memory);
+    let cpu = fraction(node.requested.milli_cpu.saturating_add(cpu), offered.milli_cpu);
+    let memory = fraction(node.requested.memory.saturating_add(memory), offered.memory);
     match (cpu, memory) {
         (Some(cpu), Some(memory)) => (cpu - memory).abs() / 2,
         _ => 0,

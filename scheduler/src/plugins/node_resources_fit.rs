@@ -94,11 +94,8 @@ impl ScorePlugin for NodeResourcesFit {
 /// The mean of the free percentages of CPU and memory.
 fn least_allocated(pod: &PodInfo, node: &NodeInfo) -> i64 {
     let allocatable = &node.summary.allocatable;
-    let requested = pod.requests.non_zero;
-    let pairs = [
-        (allocatable.milli_cpu, node.non_zero_requested.milli_cpu + requested.milli_cpu),
-        (allocatable.memory, node.non_zero_requested.memory + requested.memory),
-    ];
+    let wanted = node.non_zero_requested.plus(pod.requests.non_zero);
+    let pairs = [(allocatable.milli_cpu, wanted.milli_cpu), (allocatable.memory, wanted.memory)];
     let known = pairs.iter().filter(|(allocatable, _)| *allocatable > 0);
     let (sum, kinds) = known.fold((0, 0), |(sum, kinds), (allocatable, wanted)| {
         let left =
