@@ -287,8 +287,12 @@ fn increment_generation(object: &mut Value) {
 }
 
 fn after(now: Timestamp, seconds: i64) -> Timestamp {
-    let span = Duration::from_secs(u64::try_from(seconds).unwrap_or(0));
-    now.checked_add(span).unwrap_or(now)
+    now.checked_add(grace_period(seconds)).unwrap_or(now)
+}
+
+/// It lasts at most 136 years, as for the kubelet, because no timestamp is later than the year 9999.
+fn grace_period(seconds: i64) -> Duration {
+    Duration::from_secs(seconds.clamp(0, u32::MAX.into()).unsigned_abs())
 }
 
 /// The new end of a grace period whose current length is `running` seconds.
@@ -299,9 +303,7 @@ fn shortened_deletion_timestamp(
     now: Timestamp,
 ) -> Timestamp {
     let end = current["metadata"]["deletionTimestamp"].as_str().and_then(meta::parse_time);
-    let began = end.and_then(|end| {
-        end.checked_sub(Duration::from_secs(u64::try_from(running).unwrap_or(0))).ok()
-    });
+    let began = end.and_then(|end| end.checked_sub(grace_period(running)).ok());
     after(began.unwrap_or(now), grace)
 }
 

@@ -50,6 +50,22 @@ async fn bound_pod_is_deleted_with_grace_period() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_longest_grace_period_ends_after_136_years_and_can_be_shortened() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    pod(&admin, "bound").await;
+    bind(&admin, "bound").await;
+    let end_with = async |seconds: i64| -> jiff::Timestamp {
+        let marked = admin.delete(&format!("{PODS}/bound?gracePeriodSeconds={seconds}")).await.ok();
+        marked["metadata"]["deletionTimestamp"].as_str().unwrap().parse().unwrap()
+    };
+    let longest = end_with(i64::MAX).await;
+    let shortened = end_with(5).await;
+    assert_eq!(longest.duration_since(shortened).as_secs(), i64::from(u32::MAX) - 5);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn kubelet_learns_of_a_forced_deletion_and_an_ended_pod_needs_one_write() {
     let cluster = Cluster::start().await;
     let admin = cluster.admin();

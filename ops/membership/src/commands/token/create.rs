@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use kontiki_base::{pki::fingerprint, tls::certificates};
 use kontiki_command::{parse_duration, session::ConnectionArguments};
 use kontiki_pki::token::{Role, Token};
@@ -22,6 +22,7 @@ pub struct Arguments {
 }
 
 pub(super) async fn run(arguments: Arguments) -> Result<()> {
+    let expiration = expiration(arguments.ttl)?;
     let session = arguments.connection.open()?;
     // A kubeconfig from before a rotation still works, but its CA is about to be retired.
     let rotation =
@@ -31,10 +32,27 @@ pub(super) async fn run(arguments: Arguments) -> Result<()> {
     let roots = certificates(&pem).context("the cluster's CA")?;
     let token = Token::generate(&fingerprint(&roots[0]));
     let role = if arguments.server { Role::Server } else { Role::Agent };
-    let expiration = match arguments.ttl {
-        Duration::ZERO => None,
-        ttl => Some(Timestamp::now() + SignedDuration::try_from(ttl)?),
-    };
     session.client.create(&token.secret(role, expiration)).await?;
     session.output.line(&token.to_string())
+}
+
+fn expiration(ttl: Duration) -> Result<Option<Timestamp>> {
+    if ttl.is_zero() {
+        return Ok(None);
+    }
+    let end = Timestamp::now().checked_add(ttl).ok().with_context(|| {
+        format!("--ttl {ttl:?} ends after the year 9999; give 0s for a token without expiry")
+    })?;
+    Ok(Some(end))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lifetime_beyond_the_calendar_is_refused() {
+        let error = expiration(parse_duration("3000000d").unwrap()).unwrap_err().to_string();
+        assert!(error.starts_with("--ttl 259200000000s ends after the year 9999"), "{error}");
+    }
 }
