@@ -17,6 +17,10 @@ const MIB: f64 = 1_048_576.0;
 /// The sizes of the two databases, in MiB. The smaller one only shows how memory grows.
 const SMALL: u64 = 256;
 const LARGE: u64 = 1024;
+/// The command of the processes that read and write a volume's repository.
+const CHILD: &str = "volume-repository";
+/// A server that has had no such process for this long has finished a command's work.
+const QUIET: Duration = Duration::from_secs(2);
 /// The limits that the manual states, by report key.
 const LIMITS: [(&str, f64); 6] = [
     ("snapshot_pause_ms", 2_000.0),
@@ -112,26 +116,32 @@ struct Cost {
     node: f64,
 }
 
+/// The clean-up after a backup outlasts the command. Its memory counts for that command, so that it
+/// cannot add to the next one's by chance.
 fn cost(stage: &Stage, line: &str) -> Result<Cost> {
     thread::scope(|scope| {
         let started = Instant::now();
-        let command = scope.spawn(|| stage.kontiki(line));
+        let command = scope.spawn(move || stage.kontiki(line).map(|_| started.elapsed()));
         let mut server = 0.0_f64;
         let mut node = 0.0_f64;
-        while !command.is_finished() {
+        let mut last_work = started;
+        while !command.is_finished() || last_work.elapsed() < QUIET {
             server = server.max(memory(stage, "s1")?);
             node = node.max(memory(stage, "w1")?).max(memory(stage, "w2")?);
+            if !command.is_finished() || !stage.processes("s1", &[CHILD])?.is_empty() {
+                last_work = Instant::now();
+            }
             thread::sleep(Duration::from_millis(50));
         }
-        command.join().expect("commands do not panic")?;
-        Ok(Cost { time: started.elapsed(), server, node })
+        let time = command.join().expect("commands do not panic")?;
+        Ok(Cost { time, server, node })
     })
 }
 
 /// Returns the anonymous memory, in MiB, of a host's service and its `volume-repository` child
 /// processes.
 fn memory(stage: &Stage, host: &str) -> Result<f64> {
-    let processes = stage.processes(host, &["server", "agent", "volume-repository"])?;
+    let processes = stage.processes(host, &["server", "agent", CHILD])?;
     let states = processes.iter().filter_map(|path| fs::read_to_string(path.join("status")).ok());
     Ok(states.map(|status| process::bytes(&status, "RssAnon:")).sum::<u64>() as f64 / MIB)
 }
