@@ -144,3 +144,43 @@ fn revision_written_by_another_release_is_kept() {
     fake.put(Kind::ControllerRevision, revision);
     check(&mut fake, &expect!["because web-74bcfdd6d6 after 0 collisions"]);
 }
+
+#[test]
+fn highest_revision_number_is_repeated_and_then_left_alone() {
+    let mut fake = Fake::new(&set("a"));
+    let first = plan(&fake.cache);
+    fake.apply(first, |_| {});
+    let mut revision = fake.list(Kind::ControllerRevision)[0].clone();
+    revision["revision"] = json!(i64::MAX);
+    fake.put(Kind::ControllerRevision, revision);
+    set_image(&mut fake, "b");
+    let second = plan(&fake.cache);
+    fake.apply(second, |_| {});
+    let revisions = fake.list(Kind::ControllerRevision);
+    let numbers = Vec::from_iter(revisions.iter().map(|revision| revision["revision"].as_i64()));
+    assert_eq!(numbers, [Some(i64::MAX); 2]);
+    check(&mut fake, &expect!["because web-7f954fc57 after 0 collisions"]);
+    set_image(&mut fake, "a");
+    check(&mut fake, &expect!["because web-74bcfdd6d6 after 0 collisions"]);
+}
+
+#[test]
+fn taken_name_at_the_highest_collision_count_gives_another_one() {
+    let current = |cache: &ClusterCache| {
+        let owner = owner(cache);
+        let selector = &owner.spec.as_ref().expect("a spec").selector;
+        let revisions = Revisions::new(cache, owner, selector).expect("readable revisions");
+        revisions.current(cache, owner, HASH_LABEL, i32::MAX)
+    };
+    let mut fake = Fake::new(&set("a"));
+    let first = current(&fake.cache);
+    let mut creation = Plan::default();
+    creation.then(first.write);
+    fake.apply(creation, |_| {});
+    let mut revision = fake.list(Kind::ControllerRevision)[0].clone();
+    revision["data"] = json!({"spec": {"template": {}}});
+    fake.put(Kind::ControllerRevision, revision);
+    let second = current(&fake.cache);
+    assert_ne!(second.name, first.name);
+    assert!(second.write.is_some());
+}
