@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 use http::{Response, StatusCode};
 use jiff::Timestamp;
-use kontiki_api::{Status, meta, status::ConflictReason};
+use kontiki_api::{Status, meta, status::ConflictReason, time::seconds_or_zero};
 use kontiki_json::Value;
 use kontiki_raft::mutations::Mutation;
 use kontiki_resources::strategy::{Context, Dependents, GracefulDeletion};
@@ -287,12 +287,7 @@ fn increment_generation(object: &mut Value) {
 }
 
 fn after(now: Timestamp, seconds: i64) -> Timestamp {
-    now.checked_add(grace_period(seconds)).unwrap_or(now)
-}
-
-/// It lasts at most 136 years, as for the kubelet, because no timestamp is later than the year 9999.
-fn grace_period(seconds: i64) -> Duration {
-    Duration::from_secs(seconds.clamp(0, u32::MAX.into()).unsigned_abs())
+    now.checked_add(seconds_or_zero(seconds)).unwrap_or(now)
 }
 
 /// The new end of a grace period whose current length is `running` seconds.
@@ -303,7 +298,7 @@ fn shortened_deletion_timestamp(
     now: Timestamp,
 ) -> Timestamp {
     let end = current["metadata"]["deletionTimestamp"].as_str().and_then(meta::parse_time);
-    let began = end.and_then(|end| end.checked_sub(grace_period(running)).ok());
+    let began = end.and_then(|end| end.checked_sub(seconds_or_zero(running)).ok());
     after(began.unwrap_or(now), grace)
 }
 

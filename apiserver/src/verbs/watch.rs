@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures::Stream;
 use http::{Response, StatusCode};
 use kontiki_access::flowcontrol::SendingSeat;
-use kontiki_api::Status;
+use kontiki_api::{Status, time::seconds_or_zero};
 use kontiki_base::CancellationToken;
 use kontiki_raft::types::Revision;
 use tokio::{sync::watch, time::Instant};
@@ -157,8 +157,7 @@ fn selection(context: &RequestContext, resource: &Resource) -> Result<Selection,
 fn duration(state: &ServerState, context: &RequestContext) -> Duration {
     let asked = context.query.get("timeoutSeconds").and_then(|text| text.parse().ok());
     match asked {
-        // A longer time can lie beyond the clock's range.
-        Some(seconds @ 1..) => Duration::from_secs(u64::min(seconds, u32::MAX.into())),
+        Some(seconds @ 1..) => seconds_or_zero(seconds),
         _ => state.options.min_request_timeout.mul_f64(1.0 + rand::random::<f64>()),
     }
 }

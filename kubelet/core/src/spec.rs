@@ -5,7 +5,7 @@ use std::{borrow::Cow, time::Duration};
 use k8s_openapi::api::core::v1::{
     Container, ContainerRestartRule, EphemeralContainer, Pod, PodSpec, Probe,
 };
-use kontiki_api::Object;
+use kontiki_api::{Object, time::seconds_or_zero};
 
 use crate::labels;
 
@@ -192,12 +192,6 @@ pub fn as_container(ephemeral: &EphemeralContainer) -> Container {
     }
 }
 
-/// A duration from the API's seconds. Negative values count as zero. It lasts at most 136 years,
-/// because the API allows more than our clock and containerd's can count.
-pub fn seconds_or_zero(seconds: i64) -> Duration {
-    Duration::from_secs(seconds.clamp(0, u32::MAX.into()).unsigned_abs())
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ProbeKind {
     /// Whether the container has started. The other probes wait for it.
@@ -246,12 +240,6 @@ mod tests {
     use k8s_openapi::api::core::v1::ContainerRestartRuleOnExitCodes;
 
     use super::*;
-
-    #[test]
-    fn seconds_stay_within_the_range_of_clocks() {
-        let seconds = [i64::MIN, -1, 30, i64::MAX].map(|given| seconds_or_zero(given).as_secs());
-        assert_eq!(seconds, [0, 0, 30, 4_294_967_295]);
-    }
 
     fn rule(operator: &str, values: &[i32]) -> ContainerRestartRule {
         ContainerRestartRule {

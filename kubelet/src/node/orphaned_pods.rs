@@ -4,12 +4,9 @@ use std::{collections::BTreeSet, time::Duration};
 
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
-use kontiki_api::Object;
+use kontiki_api::{Object, time::seconds_or_zero};
 use kontiki_base::{backoff::Backoff, errors::error_chain};
-use kontiki_kubelet_core::{
-    labels,
-    spec::{DEFAULT_GRACE_PERIOD, seconds_or_zero},
-};
+use kontiki_kubelet_core::{labels, spec::DEFAULT_GRACE_PERIOD};
 
 use crate::{
     logs,

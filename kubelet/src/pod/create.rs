@@ -13,12 +13,8 @@ use std::{
 
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::{Container, Pod};
-use kontiki_api::Object;
-use kontiki_kubelet_core::{
-    environment::expand::expand,
-    labels,
-    spec::{PodExt, seconds_or_zero},
-};
+use kontiki_api::{Object, time::seconds_or_zero};
+use kontiki_kubelet_core::{environment::expand::expand, labels, spec::PodExt};
 pub use mounts::{PlannedMount, SubPath, devices, mount_points, mounts, needs_recursive_read_only};
 pub use names::{dns_config, hosts_file, node_dns};
 pub use security::apparmor_profile;

@@ -1,4 +1,4 @@
-//! Durations between timestamps of the API.
+//! Durations from the timestamps and numbers of the API.
 
 use std::time::Duration;
 
@@ -9,9 +9,21 @@ pub fn elapsed(since: Timestamp, now: Timestamp) -> Duration {
     Duration::try_from(now.duration_since(since)).unwrap_or_default()
 }
 
+/// A duration from the API's seconds. Negative values count as zero. It lasts at most 136 years,
+/// because the API allows more than timestamps, our clock and containerd's can count.
+pub fn seconds_or_zero(seconds: i64) -> Duration {
+    Duration::from_secs(seconds.clamp(0, u32::MAX.into()).unsigned_abs())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn seconds_stay_within_the_range_of_clocks() {
+        let seconds = [i64::MIN, -1, 30, i64::MAX].map(|given| seconds_or_zero(given).as_secs());
+        assert_eq!(seconds, [0, 0, 30, 4_294_967_295]);
+    }
 
     #[test]
     fn later_start_has_no_elapsed_time() {

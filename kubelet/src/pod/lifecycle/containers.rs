@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Container;
-use kontiki_kubelet_core::spec::{PodExt, ProbeKind, seconds_or_zero};
+use kontiki_api::time::seconds_or_zero;
+use kontiki_kubelet_core::spec::{PodExt, ProbeKind};
 
 use super::{KillReason, PlanInput, PodAction, PodPlan, Start, restart_all, should_restart};
 use crate::pod::{

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
-use kontiki_kubelet_core::spec::seconds_or_zero;
+use kontiki_api::time::seconds_or_zero;
 
 use super::{OperationContext, error::Error};
 use crate::probes::{http, target};
