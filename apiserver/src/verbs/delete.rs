@@ -299,7 +299,8 @@ fn shortened_deletion_timestamp(
 ) -> Timestamp {
     let end = current["metadata"]["deletionTimestamp"].as_str().and_then(meta::parse_time);
     let began = end.and_then(|end| end.checked_sub(seconds_or_zero(running)).ok());
-    after(began.unwrap_or(now), grace)
+    // Earlier releases did not bound the period, so its start can seem to lie ahead.
+    after(began.map_or(now, |began| began.min(now)), grace)
 }
 
 fn set_deletion_timestamp(object: &mut Value, grace: i64, at: Timestamp) {
@@ -332,5 +333,25 @@ fn apply_propagation(object: &mut Value, propagation: Option<Propagation>) {
         metadata.shift_remove("finalizers");
     } else {
         metadata.insert("finalizers", finalizers.into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_json::json;
+
+    use super::*;
+
+    #[test]
+    fn very_long_grace_period_can_be_shortened() {
+        const RUNNING: i64 = 9_999_999_999;
+        let at = |second: i64| Timestamp::from_second(2_000_000_000 + second).unwrap();
+        let shortened = |end: Timestamp| {
+            let pod = json!({"metadata": {"deletionTimestamp": meta::time(end)}});
+            shortened_deletion_timestamp(&pod, RUNNING, 5, at(2))
+        };
+        assert_eq!(shortened(after(at(0), RUNNING)), at(5));
+        let end_of_an_earlier_release = at(RUNNING);
+        assert_eq!(shortened(end_of_an_earlier_release), at(7));
     }
 }

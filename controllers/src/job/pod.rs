@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
+use kontiki_api::time::seconds_or_zero;
 
 use crate::{
     action::{Action, Concurrency, EventNote, Plan, Target},
@@ -51,7 +52,7 @@ pub(super) fn finished_at(pod: &CachedPod) -> Timestamp {
     let by_deletion = || {
         let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or(0);
         let deleted = pod.metadata.deletion_timestamp.as_ref()?.0;
-        deleted.checked_sub(jiff::SignedDuration::from_secs(grace)).ok()
+        deleted.checked_sub(seconds_or_zero(grace)).ok()
     };
     let created = || pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
     by_containers
@@ -96,4 +97,22 @@ pub(super) fn delete(job: &Job, pods: &[&CachedPod], plan: &mut Plan) {
 pub(super) fn delete_uncounted(job: &Job, pods: &[&CachedPod], plan: &mut Plan) {
     plan.step(pods.iter().filter_map(|pod| stop_tracking(pod)), Concurrency::Together);
     delete(job, pods, plan);
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+    use super::*;
+
+    #[test]
+    fn deleted_pod_has_ended_when_its_grace_period_began() {
+        let began = Timestamp::from_second(2_000_000_000).unwrap();
+        for (grace, end) in [(30, 2_000_000_030), (9_999_999_999, 6_294_967_295)] {
+            let mut pod = CachedPod::default();
+            pod.metadata.deletion_grace_period_seconds = Some(grace);
+            pod.metadata.deletion_timestamp = Some(Time(Timestamp::from_second(end).unwrap()));
+            assert_eq!(finished_at(&pod), began, "{grace}");
+        }
+    }
 }

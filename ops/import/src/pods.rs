@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use futures::future::join_all;
 use k8s_cri::v1 as cri;
 use k8s_openapi::api::core::v1::Pod;
-use kontiki_api::Object;
+use kontiki_api::{Object, time::seconds_or_zero};
 use kontiki_kubelet::{runtime::Runtime, volumes::filesystem::mounts_below};
 use rustix::mount::{UnmountFlags, unmount};
 use serde::{Deserialize, Serialize};
@@ -131,7 +131,7 @@ impl Stopper<'_> {
     async fn stop_container(&self, container: &cri::Container, began: Instant) {
         let own_grace =
             container.annotations.get(GRACE_ANNOTATION).and_then(|text| text.parse().ok());
-        let grace = self.grace.or(own_grace.map(Duration::from_secs)).unwrap_or(DEFAULT_GRACE);
+        let grace = self.grace.or(own_grace.map(seconds_or_zero)).unwrap_or(DEFAULT_GRACE);
         let remaining = || grace.saturating_sub(began.elapsed()).max(GRACE_MIN);
         if let Some(command) =
             self.ending(container).and_then(|ending| ending.pre_stop_command.as_ref())

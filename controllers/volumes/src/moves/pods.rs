@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use http::Method;
 use k8s_openapi::api::core::v1::Pod;
-use kontiki_api::Object;
+use kontiki_api::{Object, time::seconds_or_zero};
 use kontiki_client::{Client, DeleteOptions, Error, ListOptions, ObjectKey, client::escape};
 use kontiki_json::{Value, json};
 
@@ -106,7 +106,7 @@ async fn obstacle(
 
 pub(crate) fn grace_period(pod: &Pod) -> Duration {
     let seconds = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
-    Duration::from_secs(seconds.unwrap_or(0).unsigned_abs())
+    seconds_or_zero(seconds.unwrap_or(0))
 }
 
 pub(super) async fn evict_from(client: &Client, group: &[Moving], node: &str) -> Result<()> {
