@@ -19,8 +19,10 @@ const SMALL: u64 = 256;
 const LARGE: u64 = 1024;
 /// The command of the processes that read and write a volume's repository.
 const CHILD: &str = "volume-repository";
-/// A server that has had no such process for this long has finished a command's work.
+/// A command's work counts as finished once the server has had no such process for this long.
 const QUIET: Duration = Duration::from_secs(2);
+/// It is longer than the timeout of a command.
+const WORK_MAX: Duration = Duration::from_secs(300);
 /// The limits that the manual states, by report key.
 const LIMITS: [(&str, f64); 6] = [
     ("snapshot_pause_ms", 2_000.0),
@@ -126,6 +128,7 @@ fn cost(stage: &Stage, line: &str) -> Result<Cost> {
         let mut node = 0.0_f64;
         let mut last_work = started;
         while !command.is_finished() || last_work.elapsed() < QUIET {
+            ensure!(started.elapsed() < WORK_MAX, "{CHILD} still runs on s1 after `{line}`");
             server = server.max(memory(stage, "s1")?);
             node = node.max(memory(stage, "w1")?).max(memory(stage, "w2")?);
             if !command.is_finished() || !stage.processes("s1", &[CHILD])?.is_empty() {
