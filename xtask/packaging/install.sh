@@ -264,6 +264,9 @@ is_up() {
 
 main_pid() { systemctl show --property=MainPID --value "$unit"; }
 
+# The time of day can jump during a wait, as on a new host that has just found its time server.
+seconds_since_boot() { cut -d. -f1 /proc/uptime; }
+
 start_failed() {
     journalctl --unit "$unit" --since "@$began" --lines 20 --output cat --no-pager |
         while IFS= read -r line; do
@@ -274,7 +277,7 @@ start_failed() {
 
 start_unit() {
     say "Starting the $role."
-    began=$(date +%s)
+    began=$(date +%s) waits_since=$(seconds_since_boot)
     systemctl --quiet disable "$other_unit"
     systemctl --quiet enable "$unit"
     # An earlier attempt may still be trying another address or token.
@@ -283,7 +286,7 @@ start_unit() {
     systemctl "$verb" "$unit" || start_failed "did not start"
     pid=$(main_pid) up=''
     until [ -n "$up" ]; do
-        if [ $(($(date +%s) - began)) -gt "$timeout" ]; then
+        if [ $(($(seconds_since_boot) - waits_since)) -gt "$timeout" ]; then
             # The log does not show every cause, such as a wrong clock.
             doctor --only cluster | grep -E '^(error|warning| )' >&2 || :
             start_failed "is not ready after $timeout seconds"

@@ -98,6 +98,19 @@ fn a_start_that_times_out_shows_what_the_doctor_finds() -> Result<()> {
 }
 
 #[test]
+fn a_clock_that_jumps_ahead_does_not_end_the_wait() -> Result<()> {
+    let lab = Lab::start(&Options::new(["n1"]))?;
+    let machine = machine(&lab)?;
+    // The second look at this clock shows a time that is years after the first.
+    let date = "#!/bin/sh\nprintf 10000 >>/srv/time; cat /srv/time";
+    machine.shell(&format!("echo '{date}' >/usr/local/bin/date; chmod +x /usr/local/bin/date"))?;
+    let join = format!("{INSTALL} --agent --join one --token right");
+    machine.shell(&format!("PATH=/usr/local/bin:$PATH {join}"))?;
+    assert!(machine.shell("cat /srv/time")?.starts_with("10000"));
+    Ok(())
+}
+
+#[test]
 fn a_failed_join_is_repeated_and_a_member_is_not_restarted() -> Result<()> {
     let lab = Lab::start(&Options::new(["n1"]))?;
     let machine = machine(&lab)?;
