@@ -1,6 +1,12 @@
 //! The install script: a server, a worker, and their removal.
 
-use std::{collections::BTreeSet, fs};
+use std::{
+    collections::BTreeSet,
+    fs,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
+    time::Duration,
+};
 
 use anyhow::{Result, ensure};
 
@@ -13,6 +19,7 @@ use crate::{
 
 /// The grace period is long, because an idle server's clock runs much faster than a busy worker's.
 pub(super) const SERVER_CONFIG: &str = "node-monitor-grace-period: 15m";
+const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
 const INVENTORY: &str = include_str!("inventory.sh");
 
 pub(super) fn install(cluster: &Cluster) -> Result<()> {
@@ -53,9 +60,31 @@ fn install_worker(cluster: &Cluster) -> Result<()> {
     // The script does not accept a server whose clock is minutes behind.
     SERVER.set_clock()?;
     let token = SERVER.run("cat /var/lib/kontiki/agent-token")?;
-    let flags = format!("--agent --join {} --token '{token}'", SERVER.address);
-    run_script(cluster, WORKER, release::TESTED, &flags)?;
-    wait_for_node(cluster, WORKER, "containerd://2.")
+    install_agent(cluster, WORKER, SERVER.address, &token)
+}
+
+/// Installs an agent, and waits for its node. The script does not accept clocks that are minutes
+/// apart, and a guest falls that far behind while it unpacks, so its clock is set meanwhile.
+pub(super) fn install_agent(
+    cluster: &Cluster,
+    guest: Guest,
+    server: &str,
+    token: &str,
+) -> Result<()> {
+    let flags = format!("--agent --join {server} --token '{token}'");
+    thread::scope(|scope| {
+        let (installing, installed) = mpsc::channel::<()>();
+        let clock = scope.spawn(move || {
+            while installed.recv_timeout(CLOCK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                guest.set_clock()?;
+            }
+            anyhow::Ok(())
+        });
+        let output = run_script(cluster, guest, release::TESTED, &flags);
+        drop(installing);
+        output.and(clock.join().expect("setting a clock does not panic"))
+    })?;
+    wait_for_node(cluster, guest, "containerd://2.")
 }
 
 fn start_bare(cluster: &Cluster, guest: Guest) -> Result<()> {

@@ -29,7 +29,7 @@ use super::installation;
 use crate::{
     cluster::{Cluster, apply, get, pods, text},
     guest::{self, GUESTS, Guest},
-    lan, process, release, servers,
+    lan, process, servers,
 };
 
 const MANIFEST: &str = include_str!("replication.yaml");
@@ -64,11 +64,9 @@ fn install(cluster: &Cluster) -> Result<()> {
 }
 
 fn join(cluster: &Cluster, guest: Guest) -> Result<()> {
-    let flags = format!("--agent --join {} --token '{}'", lan::ADDRESS, servers::token("agent")?);
     guest.start(&cluster.image)?;
     installation::configure(guest, AGENT_CONFIG)?;
-    installation::run_script(cluster, guest, release::TESTED, &flags)?;
-    installation::wait_for_node(cluster, guest, "containerd://2.")
+    installation::install_agent(cluster, guest, lan::ADDRESS, &servers::token("agent")?)
 }
 
 fn on_both<T: Send>(
