@@ -2,7 +2,6 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
-use kontiki_api::time::seconds_or_zero;
 
 use crate::{
     action::{Action, Concurrency, EventNote, Plan, Target},
@@ -49,17 +48,16 @@ pub(super) fn finished_at(pod: &CachedPod) -> Timestamp {
         let ready = pods::condition(pod, "Ready").filter(|ready| ready.status == "False")?;
         ready.last_transition_time.as_ref().map(|time| time.0)
     };
+    let created = pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
     let by_deletion = || {
         let grace = pod.metadata.deletion_grace_period_seconds.unwrap_or(0);
         let deleted = pod.metadata.deletion_timestamp.as_ref()?.0;
-        deleted.checked_sub(seconds_or_zero(grace)).ok()
+        let began = deleted.checked_sub(jiff::SignedDuration::from_secs(grace)).ok();
+        // The API server shortens very long periods, which then seem to begin before the pod.
+        began.max(created)
     };
-    let created = || pod.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    by_containers
-        .or_else(by_condition)
-        .or_else(by_deletion)
-        .or_else(created)
-        .unwrap_or(Timestamp::UNIX_EPOCH)
+    let finished = by_containers.or_else(by_condition).or_else(by_deletion);
+    finished.or(created).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 /// A copy of a pod without the tracking finalizer.
@@ -106,13 +104,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deleted_pod_has_ended_when_its_grace_period_began() {
-        let began = Timestamp::from_second(2_000_000_000).unwrap();
-        for (grace, end) in [(30, 2_000_000_030), (9_999_999_999, 6_294_967_295)] {
+    fn deleted_pod_has_ended_when_its_grace_period_began_but_not_before_its_creation() {
+        let at = |second: i64| Timestamp::from_second(2_000_000_000 + second).unwrap();
+        for (grace, end, expected) in
+            [(30, 37, 7), (9_999_999_999, 10_000_000_006, 7), (9_999_999_999, 4_294_967_302, 0)]
+        {
             let mut pod = CachedPod::default();
+            pod.metadata.creation_timestamp = Some(Time(at(0)));
             pod.metadata.deletion_grace_period_seconds = Some(grace);
-            pod.metadata.deletion_timestamp = Some(Time(Timestamp::from_second(end).unwrap()));
-            assert_eq!(finished_at(&pod), began, "{grace}");
+            pod.metadata.deletion_timestamp = Some(Time(at(end)));
+            assert_eq!(finished_at(&pod), at(expected), "{grace} {end}");
         }
     }
 }
