@@ -21,7 +21,7 @@ const LARGE: u64 = 1024;
 const CHILD: &str = "volume-repository";
 /// A command's work counts as finished once the server has had no such process for this long.
 const QUIET: Duration = Duration::from_secs(2);
-/// It is longer than the timeout of a command.
+/// The limit for a command with its clean-up, which is longer than the command's own timeout.
 const WORK_MAX: Duration = Duration::from_secs(300);
 /// The limits that the manual states, by report key.
 const LIMITS: [(&str, f64); 6] = [
