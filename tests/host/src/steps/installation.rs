@@ -19,7 +19,8 @@ use crate::{
 
 /// The grace period is long, because an idle server's clock runs much faster than a busy worker's.
 pub(super) const SERVER_CONFIG: &str = "node-monitor-grace-period: 15m";
-const CLOCK_INTERVAL: Duration = Duration::from_secs(60);
+/// It is well below the minute by which the install script lets clocks differ.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(20);
 const INVENTORY: &str = include_str!("inventory.sh");
 
 pub(super) fn install(cluster: &Cluster) -> Result<()> {
@@ -57,14 +58,12 @@ pub(super) fn ensure_both(cluster: &Cluster) -> Result<()> {
 
 fn install_worker(cluster: &Cluster) -> Result<()> {
     start_bare(cluster, WORKER)?;
-    // The script does not accept a server whose clock is minutes behind.
-    SERVER.set_clock()?;
     let token = SERVER.run("cat /var/lib/kontiki/agent-token")?;
     install_agent(cluster, WORKER, SERVER.address, &token)
 }
 
-/// Installs an agent, and waits for its node. The script does not accept clocks that are minutes
-/// apart, and a guest falls that far behind while it unpacks, so its clock is set meanwhile.
+/// Installs an agent, and waits for its node. Busy guests fall further behind than the script
+/// accepts, so the clocks of the agent and of an emulated server are set meanwhile.
 pub(super) fn install_agent(
     cluster: &Cluster,
     guest: Guest,
@@ -77,12 +76,15 @@ pub(super) fn install_agent(
         let clock = scope.spawn(move || {
             while installed.recv_timeout(CLOCK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 guest.set_clock()?;
+                if server == SERVER.address {
+                    SERVER.set_clock()?;
+                }
             }
             anyhow::Ok(())
         });
         let output = run_script(cluster, guest, release::TESTED, &flags);
         drop(installing);
-        output.and(clock.join().expect("setting a clock does not panic"))
+        clock.join().expect("setting a clock does not panic").and(output)
     })?;
     wait_for_node(cluster, guest, "containerd://2.")
 }
