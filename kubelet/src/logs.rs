@@ -8,6 +8,7 @@ pub mod rotate;
 
 use std::path::Path;
 
+use kontiki_base::fs::sync_directory;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 use crate::options::Options;
@@ -52,10 +53,21 @@ pub async fn tail_of_log(path: &Path) -> String {
     text[start..].to_owned()
 }
 
-/// Removes the logs of a pod whose containers were removed.
-pub async fn remove_for_pod(options: &Options, namespace: &str, name: &str, uid: &str) {
-    for directory in options.paths().all_pod_logs(namespace, name, uid) {
-        let _ = tokio::fs::remove_dir_all(directory).await;
+/// Removes the logs of a pod whose containers were removed, so that no power cut brings them back.
+pub async fn remove_for_pod(options: &Options, uid: &str) {
+    // The name of an orphaned pod is unknown after a boot.
+    let suffix = format!("_{uid}");
+    for root in options.paths().pod_log_roots() {
+        let Ok(mut entries) = tokio::fs::read_dir(&root).await else { continue };
+        while let Ok(Some(entry)) = entries.next_entry().await {
+            if entry.file_name().to_str().is_some_and(|name| name.ends_with(&suffix)) {
+                let _ = tokio::fs::remove_dir_all(entry.path()).await;
+            }
+        }
     }
     links::remove_dangling(&options.container_log_dir, &options.pod_log_dir).await;
+    // The pod's folder, which is deleted next, may be on another disk.
+    let directories = [options.pod_log_dir.clone(), options.container_log_dir.clone()];
+    let sync = move || directories.map(|directory| sync_directory(&directory));
+    let _ = tokio::task::spawn_blocking(sync).await;
 }

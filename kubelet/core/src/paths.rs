@@ -118,10 +118,14 @@ impl Paths {
         self.pod_log_dir.join(format!("{namespace}_{name}_{uid}"))
     }
 
-    /// The directories that may hold a pod's logs: older releases wrote them under the data
+    /// The directories that may hold the logs of pods: older releases wrote them under the data
     /// directory.
+    pub fn pod_log_roots(&self) -> [PathBuf; 2] {
+        [self.pod_log_dir.clone(), self.data_dir.join("pod-logs")]
+    }
+
+    /// The directories that may hold a pod's logs.
     pub fn all_pod_logs(&self, namespace: &str, name: &str, uid: &str) -> [PathBuf; 2] {
-        let old = self.data_dir.join("pod-logs").join(format!("{namespace}_{name}_{uid}"));
-        [self.pod_logs(namespace, name, uid), old]
+        self.pod_log_roots().map(|root| root.join(format!("{namespace}_{name}_{uid}")))
     }
 }

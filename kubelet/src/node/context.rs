@@ -8,8 +8,8 @@ use kontiki_api::Object;
 use kontiki_base::tasks::Tasks;
 use kontiki_client::{Client, EventRecorder, Informer, ListOptions, ObjectKey, Store};
 use kontiki_kubelet_core::{
-    NodeHandle, StatusTrigger, environment::fields::Allocatable, references::ReferencedObjects,
-    spec::mirror_of, tokens::Tokens,
+    NodeHandle, StatusTrigger, environment::fields::Allocatable, locks::Locks,
+    references::ReferencedObjects, spec::mirror_of, tokens::Tokens,
 };
 use kontiki_kubelet_devices::{DeviceManager, dra::ClaimManager};
 
@@ -41,6 +41,8 @@ pub struct Context {
     pub(crate) pod_runtime: Box<dyn PodRuntime>,
     pub(crate) workers: Arc<Workers>,
     pub(crate) containers: Containers,
+    /// Lets only one container of a sandbox be created or started at a time, by the sandbox's id.
+    pub(crate) sandbox_locks: Locks,
     pub(crate) host_ports: HostPorts,
     pub(crate) images: Arc<ImageManager>,
     pub(crate) volumes: Arc<VolumeManager>,
@@ -162,6 +164,7 @@ impl Context {
         Context {
             state: NodeState::new(node.status.clone(), is_new),
             containers: Containers::default(),
+            sandbox_locks: Locks::default(),
             host_ports: HostPorts::default(),
             images: Arc::new(images),
             fencing: Arc::new(Fencing::open(guard, deadlines, node.clone(), volumes.clone())),

@@ -9,8 +9,7 @@ use kontiki_base::{backoff::Backoff, errors::error_chain};
 use kontiki_kubelet_core::{labels, spec::DEFAULT_GRACE_PERIOD};
 
 use crate::{
-    logs,
-    node::{allocation, cgroups, context::Context},
+    node::{allocation, context::Context},
     pod::operations,
 };
 
@@ -93,31 +92,9 @@ async fn remove_pod(context: &Context, uid: &str, sandboxes: &[&cri::PodSandbox]
             return;
         }
     }
-    match operations::remove_pod(context, uid).await {
-        Ok(()) => {
-            let hierarchy = context.cgroups();
-            for cgroup in hierarchy.pod_in_each_class(uid) {
-                cgroups::remove(hierarchy.driver, &cgroup).await;
-            }
-            let in_sandbox = name.map(|name| (name.namespace.clone(), name.name.clone()));
-            if let Some((namespace, name)) = name_in_logs(context, uid).or(in_sandbox) {
-                logs::remove_for_pod(&context.options, &namespace, &name, uid).await;
-            }
-        }
-        Err(message) => {
-            tracing::warn!(uid, "cannot remove an orphaned pod: {}", error_chain(&message))
-        }
+    if let Err(error) = operations::remove_pod(context, uid).await {
+        tracing::warn!(uid, "cannot remove an orphaned pod: {}", error_chain(&error));
     }
-}
-
-/// Namespace and name of a pod according to its log directory. There may be no sandbox left to read
-/// them from.
-fn name_in_logs(context: &Context, uid: &str) -> Option<(String, String)> {
-    std::fs::read_dir(&context.options.pod_log_dir).ok()?.flatten().find_map(|entry| {
-        let directory = entry.file_name().into_string().ok()?;
-        let (namespace, name) = directory.strip_suffix(uid)?.strip_suffix('_')?.split_once('_')?;
-        Some((namespace.to_owned(), name.to_owned()))
-    })
 }
 
 /// Whether a container may still have a process.

@@ -216,11 +216,10 @@ impl TestNode {
     }
 
     /// Waits for the removal of orphaned pods. No object in the API tells when that has ended, and
-    /// a volume is released before its pod's folder and cgroup go.
+    /// a volume is released before its pod's folder goes.
     pub(crate) async fn expect_nothing_left(&self) {
         let has_no_folders = || std::fs::read_dir(self.dir.join("pods")).unwrap().next().is_none();
-        let has_ended = async || has_no_folders() && self.pod_cgroups().is_empty();
-        self.eventually("the pods' folders and cgroups to be removed", has_ended).await;
+        self.eventually("the pods' folders to be removed", async || has_no_folders()).await;
         self.assert_nothing_left().await;
     }
 

@@ -13,6 +13,7 @@ mod fencing;
 mod harness;
 mod images;
 mod isolation;
+mod ordering;
 mod outcomes;
 mod registry;
 mod resize;

@@ -137,18 +137,7 @@ pub(super) async fn tear_down(pod_context: &OperationContext) -> OperationResult
         removed => removed,
     };
     match removed {
-        Ok(()) => {
-            let hierarchy = context.cgroups();
-            let cgroup = hierarchy.pod(pod);
-            metrics::pods::observe_cgroup(
-                "destroy",
-                Box::pin(cgroups::remove(hierarchy.driver, &cgroup)),
-            )
-            .await;
-            let (namespace, name) = (pod.namespace(), pod.name());
-            logs::remove_for_pod(&context.options, namespace, name, pod.uid()).await;
-            OperationResult::Done
-        }
+        Ok(()) => OperationResult::Done,
         Err(error) => {
             let message = error_chain(&error);
             context.node.warning(
@@ -163,7 +152,8 @@ pub(super) async fn tear_down(pod_context: &OperationContext) -> OperationResult
     }
 }
 
-/// Removes all sandboxes, containers and volumes of a pod whose containers have exited.
+/// Removes everything of a pod whose containers have exited. Its folder goes last, because an
+/// interrupted removal is resumed only for pods that still have one.
 pub(crate) async fn remove_pod(context: &Context, uid: &str) -> Result<(), Error> {
     for sandbox in context.runtime.sandboxes(Some(uid)).await? {
         stop_sandbox(context, &sandbox.id).await?;
@@ -179,5 +169,15 @@ pub(crate) async fn remove_pod(context: &Context, uid: &str) -> Result<(), Error
     context.cache.tokens.forget(uid);
     context.containers.remove_pod(uid);
     context.fencing.release(uid).await?;
+    metrics::pods::observe_cgroup("destroy", Box::pin(remove_cgroup(context, uid))).await;
+    logs::remove_for_pod(&context.options, uid).await;
     Ok(context.volumes.tear_down(uid).await?)
+}
+
+async fn remove_cgroup(context: &Context, uid: &str) {
+    let hierarchy = context.cgroups();
+    // The class of an orphaned pod is unknown.
+    for cgroup in hierarchy.pod_in_each_class(uid) {
+        cgroups::remove(hierarchy.driver, &cgroup).await;
+    }
 }

@@ -123,13 +123,18 @@ async fn try_start(
         config: Some(config),
         sandbox_config: Some(sandbox_config.map_err(Failure::config)?),
     };
+    // containerd 1 asks the sandbox's shim for its pid, and takes 0 after two seconds without an
+    // answer, so that the container cannot start. The shim does not answer while it starts another.
+    let turn = context.sandbox_locks.lock(&sandbox.id).await;
     let id = context.runtime.create_container(request).await.map_err(created)?.container_id;
+    drop(turn);
     context.containers.add(&id, pod.uid());
     context.node.event(pod, Some(name), "Created", "Container created");
     network.await.map_err(|reason| Failure::network(reason.to_owned()))?;
     host_ports::open(context, pod).await.map_err(|error| {
         Failure::network(format!("cannot open the pod's host ports: {}", error_chain(&error)))
     })?;
+    let turn = context.sandbox_locks.lock(&sandbox.id).await;
     if context.fencing.has_tripped(pod.uid()) {
         let message = "the node has lost the servers".to_owned();
         return Err(Failure { reason: "FencingBlocked", event: None, message });
@@ -139,6 +144,7 @@ async fn try_start(
         event: Some("Failed"),
         message: error.message().to_owned(),
     })?;
+    drop(turn);
     context.node.event(pod, Some(name), "Started", "Container started");
     let log = create::log_directory(&context.options, pod).join(name);
     let log = log.join(format!("{}.log", start.attempt));
