@@ -1,7 +1,7 @@
 //! Protects containerd, and thereby all containers: its own cgroup lets it outlive the kubelet's
 //! service, and a low OOM score protects it from the OOM killer.
 
-use std::{fs, io, path::Path};
+use std::{fs, io, iter, path::Path};
 
 use kontiki_base::errors::error_chain;
 use kontiki_kubelet_core::resources::hierarchy::{Driver, Hierarchy, unit};
@@ -35,11 +35,21 @@ pub async fn move_process(name: &str, pid: i32, hierarchy: &Hierarchy) {
     if fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|own| own.contains(&scope)) {
         return;
     }
+    // The service would take the end of the process for a failure, and start it again.
+    let own_cgroups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let outlives = Vec::from_iter(iter::once(unit(&pods)).chain(service_in(&own_cgroups)));
     let systemd = Systemd::system();
-    let started = systemd.start_scope(&scope, pid.unsigned_abs(), unit(&cgroup), unit(&pods));
+    let started = systemd.start_scope(&scope, pid.unsigned_abs(), unit(&cgroup), &outlives);
     if let Err(error) = Box::pin(started).await {
         tracing::warn!("{name} stays in the cgroup of this process: {}", error_chain(&error));
     }
+}
+
+/// The system service of a process, from the text of its file `cgroup`.
+fn service_in(cgroups: &str) -> Option<&str> {
+    let path = cgroups.lines().find_map(|line| line.strip_prefix("0::/"))?;
+    let unit = path.split('/').find(|name| !name.ends_with(".slice"))?;
+    unit.ends_with(".service").then_some(unit)
 }
 
 /// Moves a process into a cgroup, which is created if it is missing, in every hierarchy of systemd.
@@ -64,4 +74,21 @@ fn move_to_cgroup(name: &str, pid: i32, cgroup: &str) {
 fn join(directory: &Path, pid: i32) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     fs::write(directory.join("cgroup.procs"), pid.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_service_is_the_unit_below_the_slices() {
+        for (cgroups, service) in [
+            ("0::/system.slice/kontiki.service\n", Some("kontiki.service")),
+            ("1:net_cls:/\n0::/a.slice/a-b.slice/node.service/main\n", Some("node.service")),
+            ("0::/user.slice/user-0.slice/session-1.scope\n", None),
+            ("0::/\n", None),
+        ] {
+            assert_eq!(service_in(cgroups), service, "{cgroups}");
+        }
+    }
 }

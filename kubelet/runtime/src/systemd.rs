@@ -104,20 +104,20 @@ impl Systemd {
         limited("set the limits of", unit, work).await
     }
 
-    /// Moves a process into a new scope in `slice`. At shutdown, systemd stops the unit named by
+    /// Moves a process into a new scope in `slice`. At shutdown, systemd stops the units named by
     /// `outlives` before this scope.
     pub async fn start_scope(
         &self,
         scope: &str,
         pid: u32,
         slice: &str,
-        outlives: &str,
+        outlives: &[&str],
     ) -> Result<(), Error> {
         let all = vec![
             ("Description", Variant::from("Kontiki's runtime of pods")),
             ("Slice", Variant::from(slice)),
             ("PIDs", Variant::from(vec![pid])),
-            ("Before", Variant::from(vec![outlives])),
+            ("Before", Variant::from(outlives.to_vec())),
             // `Delegate` also keeps systemd from stopping the scope after an OOM kill of one
             // process.
             ("Delegate", Variant::from(true)),

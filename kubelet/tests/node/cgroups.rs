@@ -99,7 +99,9 @@ async fn systemd_keeps_the_limits_of_a_slice_until_it_stops() {
     let show = "show --value --property=CPUQuotaPerSecUSec,MemoryMax,TasksMax a-b.slice";
     assert_eq!(systemctl(show).await, "130ms\n1073741824\n9\n");
 
-    systemd.start_scope("c.scope", pid, "a-b.slice", "other.slice").await.unwrap();
+    systemd.start_scope("c.scope", pid, "a-b.slice", &["d.slice", "e.service"]).await.unwrap();
+    let later = systemctl("show --value --property=Before c.scope").await;
+    assert!(later.contains("d.slice") && later.contains("e.service"), "{later}");
     assert_eq!(cgroup.processes("a.slice/a-b.slice/c.scope"), format!("{pid}\n"));
     systemd.stop("a.slice").await.unwrap();
     assert_eq!(systemctl(show).await, "infinity\n".repeat(3));

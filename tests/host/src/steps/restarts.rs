@@ -56,6 +56,7 @@ pub(super) fn reboot(cluster: &Cluster) -> Result<()> {
     ensure!(!journal.contains("timed out"), "the shutdown had to wait:\n{journal}");
     let log = SERVER.run("journalctl --boot=-1 --lines=300 --output=cat --unit=kontiki")?;
     ensure!(log.contains("terminated the pods"), "the shutdown was not graceful:\n{log}");
+    ensure!(!log.contains("containerd exited"), "containerd was stopped too early:\n{log}");
     Ok(())
 }
 
