@@ -268,6 +268,9 @@ main_pid() { systemctl show --property=MainPID --value "$unit"; }
 seconds_since_boot() { cut -d. -f1 /proc/uptime; }
 
 start_failed() {
+    # By a clock that was set back meanwhile, the start lies earlier.
+    began_now=$(($(date +%s) - $(seconds_since_boot) + waits_since))
+    [ "$began_now" -ge "$began" ] || began=$began_now
     journalctl --unit "$unit" --since "@$began" --lines 20 --output cat --no-pager |
         while IFS= read -r line; do
             [ "${line#*"$token"}" != "$line" ] || say "  $line"

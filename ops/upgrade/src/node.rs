@@ -1,6 +1,10 @@
 //! How an agent gets its orders, and when a worker is ready after a restart.
 
-use std::{net::Ipv4Addr, sync::Arc, time::Duration};
+use std::{
+    net::Ipv4Addr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use http::Method;
@@ -35,13 +39,31 @@ const CHECK_MAX: Duration = Duration::from_secs(5);
 pub struct Worker {
     name: String,
     client: Client,
+    renewals: Renewals,
+}
+
+/// Tells this process's renewals of the node's Lease from those of the previous process.
+struct Renewals {
     started: Timestamp,
+    first_seen: OnceLock<Timestamp>,
+}
+
+impl Renewals {
+    fn since(started: Timestamp) -> Renewals {
+        Renewals { started, first_seen: OnceLock::new() }
+    }
+
+    fn is_own(&self, renewed: Timestamp) -> bool {
+        // If the clock was set back after the start, only a change of the Lease shows a renewal.
+        renewed >= self.started || renewed != *self.first_seen.get_or_init(|| renewed)
+    }
 }
 
 impl Worker {
     /// Called before its kubelet starts.
     pub fn new(name: &str, client: &Client) -> Worker {
-        Worker { name: name.to_owned(), client: client.clone(), started: Timestamp::now() }
+        let renewals = Renewals::since(Timestamp::now());
+        Worker { name: name.to_owned(), client: client.clone(), renewals }
     }
 
     async fn is_ready(&self) -> bool {
@@ -51,7 +73,7 @@ impl Worker {
         // The Node's `Ready` condition may date from the previous process, so check the Lease too.
         let lease = self.client.get::<Lease>("kube-node-lease", &self.name).await;
         let renewed = lease.ok().and_then(|lease| lease.spec?.renew_time);
-        renewed.is_some_and(|time| time.0 >= self.started)
+        renewed.is_some_and(|time| self.renewals.is_own(time.0))
             && self.client.get::<Node>("", &self.name).await.is_ok_and(|node| is_ready(&node))
     }
 }
@@ -143,5 +165,19 @@ pub fn reap_inherited_children(tasks: &Tasks) {
                 let _ = waitpid(Some(child), WaitOptions::NOHANG);
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_renewal_counts_although_the_clock_was_set_back() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        assert!(Renewals::since(at(5000)).is_own(at(5001)));
+        let renewals = Renewals::since(at(5000));
+        let seen = [4990, 4990, 1400].map(|second| renewals.is_own(at(second)));
+        assert_eq!(seen, [false, false, true]);
     }
 }

@@ -111,6 +111,22 @@ fn a_clock_that_jumps_ahead_does_not_end_the_wait() -> Result<()> {
 }
 
 #[test]
+fn a_failed_start_shows_the_log_although_the_clock_was_set_back() -> Result<()> {
+    let lab = Lab::start(&Options::new(["n1"]))?;
+    let machine = machine(&lab)?;
+    // The clock shows 9000 once and then 5000, which is the time of the only line in the log.
+    machine.shell(
+        r#"echo 'mkdir /srv/seen 2>/dev/null && echo 9000 || echo 5000' >/usr/local/bin/date
+        echo '[ "${4#@}" -gt 5000 ] || echo the server refuses' >/usr/local/bin/journalctl
+        chmod +x /usr/local/bin/date /usr/local/bin/journalctl"#,
+    )?;
+    let join = format!("PATH=/usr/local/bin:$PATH {INSTALL} --agent --join one --token wrong");
+    let output = failure(&machine, &join)?;
+    assert!(output.contains("the server refuses"), "{output}");
+    Ok(())
+}
+
+#[test]
 fn a_failed_join_is_repeated_and_a_member_is_not_restarted() -> Result<()> {
     let lab = Lab::start(&Options::new(["n1"]))?;
     let machine = machine(&lab)?;
