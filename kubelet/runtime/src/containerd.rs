@@ -165,7 +165,7 @@ impl Containerd {
 
     async fn move_to_cgroup(&self, running: &RunningContainerd) {
         if let Some(hierarchy) = &self.cgroups {
-            protect::move_process("containerd", running.pid, hierarchy).await;
+            protect::move_containerd(running.pid, hierarchy).await;
         }
     }
 

@@ -21,9 +21,20 @@ pub fn lower_own_oom_score() -> bool {
     lowered.is_ok()
 }
 
-/// Moves containerd or the fencing guard into the runtime's cgroup, unless it is already there.
-/// Child processes inherit the cgroup.
+/// Moves a guard into the runtime's cgroup, unless it is already there.
 pub async fn move_process(name: &str, pid: i32, hierarchy: &Hierarchy) {
+    // A scope that is ordered by the service cannot start while the service stops, as a guard must.
+    move_to_runtime(name, pid, hierarchy, None).await;
+}
+
+/// Moves containerd into the runtime's cgroup, unless it is already there. Shims inherit the cgroup.
+pub(crate) async fn move_containerd(pid: i32, hierarchy: &Hierarchy) {
+    // At a shutdown the service has to stop first, or it would start containerd again.
+    let own_cgroups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    move_to_runtime("containerd", pid, hierarchy, service_in(&own_cgroups)).await;
+}
+
+async fn move_to_runtime(name: &str, pid: i32, hierarchy: &Hierarchy, service: Option<&str>) {
     let cgroup = hierarchy.runtime();
     let pods = hierarchy.all_pods();
     if hierarchy.driver == Driver::Cgroupfs {
@@ -35,9 +46,7 @@ pub async fn move_process(name: &str, pid: i32, hierarchy: &Hierarchy) {
     if fs::read_to_string(format!("/proc/{pid}/cgroup")).is_ok_and(|own| own.contains(&scope)) {
         return;
     }
-    // The service would take the end of the process for a failure, and start it again.
-    let own_cgroups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let outlives = Vec::from_iter(iter::once(unit(&pods)).chain(service_in(&own_cgroups)));
+    let outlives = Vec::from_iter(iter::once(unit(&pods)).chain(service));
     let systemd = Systemd::system();
     let started = systemd.start_scope(&scope, pid.unsigned_abs(), unit(&cgroup), &outlives);
     if let Err(error) = Box::pin(started).await {

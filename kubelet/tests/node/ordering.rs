@@ -53,6 +53,7 @@ async fn the_folder_of_a_pod_outlasts_its_logs() {
         let name = if is_orphan { "orphan" } else { "deleted" };
         let path = pod(&node, "default", name, run(&[], json!({}), json!({})));
         node.api.wait("the pod", |api| ready(api, &path)).await;
+        node.eventually("the link to its log", async || !node.log_links().is_empty()).await;
         let watch = inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC).unwrap();
         let add = |folder| inotify::add_watch(&watch, node.dir().join(folder), WatchFlags::DELETE);
         let expected = ["log/pods", "log/containers", "pods"].map(|folder| add(folder).unwrap());

@@ -75,14 +75,18 @@ impl VolumeManager {
         unstaged
     }
 
-    /// Removes all volumes of a pod whose containers have exited, and its directory. After
-    /// [`Error::StillStaged`] the pod may be deleted, and the directory stays for another attempt.
+    /// Removes all volumes of a pod whose containers have exited. After [`Error::StillStaged`] the
+    /// pod may be deleted, but its directory has to stay for another attempt.
     pub async fn tear_down(&self, uid: &str) -> Result<(), Error> {
         self.release(uid).await.inspect_err(|error| {
             if matches!(error, Error::StillStaged { .. }) {
                 self.storage.unstage_failed.notify_one();
             }
-        })?;
+        })
+    }
+
+    /// Removes the directory of a pod after [`VolumeManager::tear_down`] has succeeded.
+    pub async fn remove_directory(&self, uid: &str) -> Result<(), Error> {
         let directory = self.options.paths.pod(uid);
         Ok(in_background(move || filesystem::unmount_and_remove(&directory)).await?)
     }

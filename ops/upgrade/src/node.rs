@@ -67,13 +67,11 @@ impl Worker {
     }
 
     async fn is_ready(&self) -> bool {
-        if !proxy_is_healthy().await.unwrap_or(false) {
-            return false;
-        }
         // The Node's `Ready` condition may date from the previous process, so check the Lease too.
         let lease = self.client.get::<Lease>("kube-node-lease", &self.name).await;
         let renewed = lease.ok().and_then(|lease| lease.spec?.renew_time);
         renewed.is_some_and(|time| self.renewals.is_own(time.0))
+            && proxy_is_healthy().await.unwrap_or(false)
             && self.client.get::<Node>("", &self.name).await.is_ok_and(|node| is_ready(&node))
     }
 }

@@ -169,9 +169,15 @@ pub(crate) async fn remove_pod(context: &Context, uid: &str) -> Result<(), Error
     context.cache.tokens.forget(uid);
     context.containers.remove_pod(uid);
     context.fencing.release(uid).await?;
+    // The volumes go first: other nodes may wait for them, and their copies pause the cgroup.
+    let unstaged = match context.volumes.tear_down(uid).await {
+        outcome @ (Ok(()) | Err(crate::volumes::Error::StillStaged { .. })) => outcome,
+        Err(error) => return Err(error.into()),
+    };
     metrics::pods::observe_cgroup("destroy", Box::pin(remove_cgroup(context, uid))).await;
     logs::remove_for_pod(&context.options, uid).await;
-    Ok(context.volumes.tear_down(uid).await?)
+    unstaged?;
+    Ok(context.volumes.remove_directory(uid).await?)
 }
 
 async fn remove_cgroup(context: &Context, uid: &str) {

@@ -11,6 +11,7 @@ use kontiki_kubelet_core::{
     spec::PodExt,
 };
 use kontiki_kubelet_devices::cdi;
+use tokio::sync::OwnedMutexGuard;
 
 use super::{
     OperationContext, OperationResult, Sandbox, hooks, images,
@@ -123,9 +124,7 @@ async fn try_start(
         config: Some(config),
         sandbox_config: Some(sandbox_config.map_err(Failure::config)?),
     };
-    // containerd 1 asks the sandbox's shim for its pid, and takes 0 after two seconds without an
-    // answer, so that the container cannot start. The shim does not answer while it starts another.
-    let turn = context.sandbox_locks.lock(&sandbox.id).await;
+    let turn = wait_for_turn(pod_context, sandbox).await;
     let id = context.runtime.create_container(request).await.map_err(created)?.container_id;
     drop(turn);
     context.containers.add(&id, pod.uid());
@@ -134,7 +133,7 @@ async fn try_start(
     host_ports::open(context, pod).await.map_err(|error| {
         Failure::network(format!("cannot open the pod's host ports: {}", error_chain(&error)))
     })?;
-    let turn = context.sandbox_locks.lock(&sandbox.id).await;
+    let turn = wait_for_turn(pod_context, sandbox).await;
     if context.fencing.has_tripped(pod.uid()) {
         let message = "the node has lost the servers".to_owned();
         return Err(Failure { reason: "FencingBlocked", event: None, message });
@@ -168,6 +167,17 @@ async fn try_start(
         return Err(Failure { reason: "PostStartHookError", event: None, message });
     }
     Ok(())
+}
+
+/// Waits until no other container of the sandbox is being created or started.
+///
+/// To create a container, containerd 1 asks the sandbox's shim for its pid. The shim does not answer
+/// while it starts another, and after two seconds the container gets the pid 0 and cannot start.
+async fn wait_for_turn(pod_context: &OperationContext, sandbox: &Sandbox) -> OwnedMutexGuard<()> {
+    pod_context.cancellable.set(true);
+    let turn = pod_context.context.sandbox_locks.lock(&sandbox.id).await;
+    pod_context.cancellable.set(false);
+    turn
 }
 
 async fn container_config(
