@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-/// Whether an operation can be dropped now without leaving anything behind.
+/// Whether an operation can be dropped now. What it leaves behind goes with its pod.
 #[derive(Clone, Debug, Default)]
 pub struct Cancellable(Arc<AtomicBool>);
 

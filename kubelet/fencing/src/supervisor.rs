@@ -90,7 +90,7 @@ impl Supervisor {
         }
         let mut child = self.spawn()?;
         if let (Some(pid), Some(cgroups)) = (child.id(), cgroups) {
-            Box::pin(protect::move_process("guard", pid.cast_signed(), cgroups)).await;
+            Box::pin(protect::move_guard("guard", pid.cast_signed(), cgroups)).await;
         }
         tracing::info!(pid = child.id(), "started the guard of fenced pods");
         child.stdin = None;

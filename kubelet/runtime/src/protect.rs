@@ -22,7 +22,7 @@ pub fn lower_own_oom_score() -> bool {
 }
 
 /// Moves a guard into the runtime's cgroup, unless it is already there.
-pub async fn move_process(name: &str, pid: i32, hierarchy: &Hierarchy) {
+pub async fn move_guard(name: &str, pid: i32, hierarchy: &Hierarchy) {
     // A scope that is ordered by the service cannot start while the service stops, as a guard must.
     move_to_runtime(name, pid, hierarchy, None).await;
 }

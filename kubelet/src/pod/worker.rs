@@ -411,8 +411,8 @@ impl Worker {
         self.operations.push(Box::pin(async move { future.await.ok() }));
     }
 
-    /// Cancels operations that can be cancelled: a terminating pod does not wait for its images and
-    /// volumes.
+    /// Cancels operations that can be cancelled: a terminating pod does not wait for its images,
+    /// volumes and hooks, or for a container's turn to start.
     fn cancel_waiting_operations(&mut self) {
         let state = &mut self.state;
         self.cancellable.retain(|operation, (cancellable, handle)| {

@@ -75,8 +75,8 @@ impl VolumeManager {
         unstaged
     }
 
-    /// Removes all volumes of a pod whose containers have exited. After [`Error::StillStaged`] the
-    /// pod may be deleted, but its directory has to stay for another attempt.
+    /// Releases the volumes of a pod that leaves this node. After [`Error::StillStaged`] the pod may
+    /// be deleted: another attempt is announced, for which its directory has to stay.
     pub async fn tear_down(&self, uid: &str) -> Result<(), Error> {
         self.release(uid).await.inspect_err(|error| {
             if matches!(error, Error::StillStaged { .. }) {

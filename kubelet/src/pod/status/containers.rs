@@ -61,7 +61,7 @@ fn container_status(
         _ => started && running.is_some_and(|running| is_ready(input, container, running)),
     };
     let (mut state, last_state) = states(input, container, latest);
-    if latest.is_none()
+    if latest.is_none_or(|latest| latest.state == ContainerState::Created)
         && let Some(ended) = unstarted::final_state(input, container, container_type)
     {
         state = ended;

@@ -105,6 +105,7 @@ impl World {
             attempt: attempt.parse().unwrap(),
             state: match words[2] {
                 "running" => ContainerState::Running,
+                "created" => ContainerState::Created,
                 "unknown" => ContainerState::Unknown,
                 _ => ContainerState::Exited,
             },
@@ -360,6 +361,14 @@ fn stopped_pod_has_terminal_phase() {
 fn pod_that_is_deleted_before_its_start_fails() {
     check(
         "main web\nsandbox\nreported Pending\nends deleted",
+        expect![[r#"
+        Failed 10.42.0.5
+        PodReadyToStartContainers+ Initialized+ Ready-PodFailed ContainersReady-PodFailed PodScheduled+
+        web: terminated(ContainerStatusUnknown 137), before -, restarts 0
+    "#]],
+    );
+    check(
+        "main web\nsandbox\nreported Pending\ncontainer web/0 created\nends deleted",
         expect![[r#"
         Failed 10.42.0.5
         PodReadyToStartContainers+ Initialized+ Ready-PodFailed ContainersReady-PodFailed PodScheduled+

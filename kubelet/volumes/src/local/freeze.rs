@@ -100,7 +100,7 @@ pub(super) async fn during<T>(
     let mut input = child.stdin.take().expect("it is piped");
     let mut output = child.stdout.take().expect("it is piped");
     if let (Some(pid), Some(cgroups)) = (child.id(), manager.local_volumes.cgroups.get()) {
-        Box::pin(protect::move_process("volume-guard", pid.cast_signed(), cgroups)).await;
+        Box::pin(protect::move_guard("volume-guard", pid.cast_signed(), cgroups)).await;
     }
     let (sender, ended) = oneshot::channel();
     let writers = writers.clone();
