@@ -6,9 +6,10 @@ pub mod links;
 pub mod read;
 pub mod rotate;
 
-use std::path::Path;
+use std::{io, path::Path};
 
 use kontiki_base::fs::sync_directory;
+use kontiki_kubelet_core::paths;
 use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 use crate::options::Options;
@@ -21,7 +22,7 @@ const MESSAGE_BYTES: u64 = 2048;
 pub async fn tail_of_file(path: &Path, limit: u64) -> String {
     let Ok(mut file) = tokio::fs::File::open(path).await else { return String::new() };
     let length = file.metadata().await.map_or(0, |metadata| metadata.len());
-    if length > limit && file.seek(std::io::SeekFrom::Start(length - limit)).await.is_err() {
+    if length > limit && file.seek(io::SeekFrom::Start(length - limit)).await.is_err() {
         return String::new();
     }
     let mut bytes = Vec::new();
@@ -55,19 +56,56 @@ pub async fn tail_of_log(path: &Path) -> String {
 
 /// Removes the logs of a pod whose containers were removed, so that no power cut brings them back.
 pub async fn remove_for_pod(options: &Options, uid: &str) {
-    // The name of an orphaned pod is unknown after a boot.
-    let suffix = format!("_{uid}");
     for root in options.paths().pod_log_roots() {
-        let Ok(mut entries) = tokio::fs::read_dir(&root).await else { continue };
-        while let Ok(Some(entry)) = entries.next_entry().await {
-            if entry.file_name().to_str().is_some_and(|name| name.ends_with(&suffix)) {
-                let _ = tokio::fs::remove_dir_all(entry.path()).await;
-            }
-        }
+        warn_if_left(&root, uid, remove_below(&root, uid).await);
     }
     links::remove_dangling(&options.container_log_dir, &options.pod_log_dir).await;
     // The pod's folder, which is deleted next, may be on another disk.
-    let directories = [options.pod_log_dir.clone(), options.container_log_dir.clone()];
-    let sync = move || directories.map(|directory| sync_directory(&directory));
-    let _ = tokio::task::spawn_blocking(sync).await;
+    for directory in [&options.pod_log_dir, &options.container_log_dir] {
+        let owned = directory.clone();
+        let synced = tokio::task::spawn_blocking(move || sync_directory(&owned)).await;
+        warn_if_left(directory, uid, synced.unwrap_or_else(|error| Err(error.into())));
+    }
+}
+
+async fn remove_below(root: &Path, uid: &str) -> io::Result<()> {
+    // The name of an orphaned pod is unknown after a boot.
+    let mut entries = tokio::fs::read_dir(root).await?;
+    while let Some(entry) = entries.next_entry().await? {
+        if paths::holds_logs_of(&entry.file_name(), uid) {
+            tokio::fs::remove_dir_all(entry.path()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Logs that stay only take space, so they do not keep their pod from being deleted.
+fn warn_if_left(directory: &Path, uid: &str, removal: io::Result<()>) {
+    if let Err(error) = removal
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        let directory = directory.display();
+        tracing::warn!(uid, "a removed pod's logs may stay in {directory}; delete them: {error}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_logs_of_the_pod_are_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let directories = ["shop_web_12", "shop_web_312", "shop_12_3"];
+        let directories = directories.map(|name| root.path().join(name));
+        for directory in &directories {
+            fs::create_dir_all(directory.join("nginx")).unwrap();
+        }
+
+        remove_below(root.path(), "12").await.unwrap();
+
+        assert_eq!(directories.map(|directory| directory.exists()), [false, true, true]);
+    }
 }

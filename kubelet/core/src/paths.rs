@@ -1,6 +1,6 @@
 //! Where the kubelet keeps its files.
 
-use std::path::PathBuf;
+use std::{ffi::OsStr, path::PathBuf};
 
 /// Paths of files and directories under the data directory.
 #[derive(Clone, Debug)]
@@ -115,7 +115,7 @@ impl Paths {
     }
 
     pub fn pod_logs(&self, namespace: &str, name: &str, uid: &str) -> PathBuf {
-        self.pod_log_dir.join(format!("{namespace}_{name}_{uid}"))
+        self.pod_log_dir.join(pod_logs_name(namespace, name, uid))
     }
 
     /// The directories that may hold the logs of pods: older releases wrote them under the data
@@ -126,6 +126,15 @@ impl Paths {
 
     /// The directories that may hold a pod's logs.
     pub fn all_pod_logs(&self, namespace: &str, name: &str, uid: &str) -> [PathBuf; 2] {
-        self.pod_log_roots().map(|root| root.join(format!("{namespace}_{name}_{uid}")))
+        self.pod_log_roots().map(|root| root.join(pod_logs_name(namespace, name, uid)))
     }
+}
+
+fn pod_logs_name(namespace: &str, name: &str, uid: &str) -> String {
+    format!("{namespace}_{name}_{uid}")
+}
+
+/// Whether a directory of this name holds the logs of the pod with this uid.
+pub fn holds_logs_of(directory: &OsStr, uid: &str) -> bool {
+    directory.to_str().is_some_and(|name| name.ends_with(&format!("_{uid}")))
 }
