@@ -7,7 +7,7 @@ use k8s_openapi::{
 use kontiki_kubelet_core::spec::{PodExt, is_sidecar, is_terminal};
 
 use super::StatusInput;
-use crate::pod::lifecycle::{PodPlan, all_containers_restart};
+use crate::pod::lifecycle::all_containers_restart;
 
 /// Conditions that the kubelet owns; it writes no others.
 pub(super) const OWNED: [&str; 8] = [
@@ -54,7 +54,7 @@ pub(super) fn conditions(
     let sandbox = ConditionState { holds: has_network, reason: None, message: None };
     let states = [
         ("PodReadyToStartContainers", sandbox),
-        ("Initialized", initialized(input, phase, init)),
+        ("Initialized", initialized(input, phase, containers, init)),
         ("Ready", ready),
         ("ContainersReady", containers_ready),
         ("PodScheduled", ConditionState::yes()),
@@ -199,22 +199,30 @@ fn ready(input: StatusInput<'_>, containers: &ConditionState) -> ConditionState 
     }
 }
 
-fn initialized(input: StatusInput<'_>, phase: &str, init: &[ContainerStatus]) -> ConditionState {
+fn initialized(
+    input: StatusInput<'_>,
+    phase: &str,
+    containers: &[ContainerStatus],
+    init: &[ContainerStatus],
+) -> ConditionState {
     if phase == "Succeeded" {
         return ConditionState { holds: true, reason: Some("PodCompleted"), message: None };
     }
-    let PodPlan { stopped, .. } = input.plan;
+    // A pod stays initialized while its sidecars stop or its init containers run again.
+    let mut reported = input.reported.conditions.iter().flatten();
+    let mut states = containers.iter().filter_map(|status| status.state.as_ref());
+    if reported.any(|old| old.type_ == "Initialized" && old.status == "True")
+        || states.any(|state| state.running.is_some() || state.terminated.is_some())
+    {
+        return ConditionState::yes();
+    }
     let incomplete: Vec<&str> = input
         .pod
         .init_containers()
         .iter()
         .zip(init)
         .filter(|(container, status)| {
-            if is_sidecar(container) {
-                !status.started.unwrap_or(false) && !stopped
-            } else {
-                !status.ready
-            }
+            if is_sidecar(container) { !status.started.unwrap_or(false) } else { !status.ready }
         })
         .map(|(_, status)| status.name.as_str())
         .collect();

@@ -3,7 +3,8 @@
 use expect_test::{Expect, expect};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
-    Container, ContainerState as ApiState, EphemeralContainer, Pod, PodSpec, PodStatus, Probe,
+    Container, ContainerState as ApiState, EphemeralContainer, Pod, PodCondition, PodSpec,
+    PodStatus, Probe,
 };
 use kontiki_kubelet_core::spec::ProbeKind;
 
@@ -86,6 +87,11 @@ impl World {
             }
             "claims" => self.state.holds_claims = true,
             "reported" => self.reported.phase = Some(name.to_owned()),
+            "initialized" => {
+                let (type_, status) = ("Initialized".to_owned(), "True".to_owned());
+                let condition = PodCondition { type_, status, ..PodCondition::default() };
+                self.reported.conditions = Some(vec![condition]);
+            }
             "evicted" => {
                 let message = "The node was low on resource: memory. ".to_owned();
                 self.state.evicted = Some(Eviction::under_pressure(message));
@@ -135,6 +141,10 @@ fn state(state: Option<&ApiState>) -> String {
 
 #[expect(clippy::needless_pass_by_value, reason = "expect! makes a value where it stands")]
 fn check(text: &str, expected: Expect) {
+    expected.assert_eq(&status_as_text(text));
+}
+
+fn status_as_text(text: &str) -> String {
     let world = World::read(text);
     let node_addresses = ["10.99.0.11".parse().unwrap()];
     let status = status(StatusInput {
@@ -176,7 +186,7 @@ fn check(text: &str, expected: Expect) {
             if c.started == Some(true) { ", started" } else { "" },
         ));
     }
-    expected.assert_eq(&out);
+    out
 }
 
 #[test]
@@ -395,6 +405,40 @@ fn pod_that_is_deleted_before_its_start_fails() {
             web: waiting(PodInitializing), before -, restarts 0
         "#]],
     );
+}
+
+#[test]
+fn pod_stays_initialized() {
+    let sidecar = "init proxy sidecar\nmain web\nsandbox\ncontainer proxy/0 exited 1";
+    let again = "init setup\nmain web\nsandbox\ncontainer setup/1 running";
+    for (world, is_initialized) in [
+        (sidecar.to_owned(), false),
+        (format!("{sidecar}\ncontainer web/0 running"), true),
+        (format!("{sidecar}\ncontainer web/0 exited 0"), true),
+        (again.to_owned(), false),
+        (format!("{again}\ninitialized"), true),
+    ] {
+        assert_eq!(status_as_text(&world).contains("Initialized+"), is_initialized, "{world}");
+    }
+}
+
+#[test]
+fn init_container_that_was_only_created_stays_waiting_in_a_deleted_pod() {
+    for init in ["init b", "init b sidecar"] {
+        check(
+            &format!(
+                "init a\n{init}\nmain web\nsandbox\nreported Pending\ncontainer b/0 created\n\
+                 container a/0 exited 0\nends deleted"
+            ),
+            expect![[r#"
+                Failed 10.42.0.5
+                PodReadyToStartContainers+ Initialized-ContainersNotInitialized Ready-PodFailed ContainersReady-PodFailed PodScheduled+
+                a: terminated(Completed 0), before -, restarts 0, ready
+                b: waiting(PodInitializing), before -, restarts 0
+                web: waiting(PodInitializing), before -, restarts 0
+            "#]],
+        );
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use kontiki_kubelet_core::spec::{PodExt, is_sidecar};
 use super::{StatusInput, containers::ContainerType};
 use crate::pod::{
     lifecycle::TerminationReason,
-    observed::{ContainerStatus, SIGKILL_EXIT_CODE, UNKNOWN_MESSAGE, UNKNOWN_REASON},
+    observed::{self, ContainerStatus, SIGKILL_EXIT_CODE, UNKNOWN_MESSAGE, UNKNOWN_REASON},
 };
 
 /// Whether the pod was deleted and all its containers have stopped.
@@ -41,7 +41,7 @@ fn was_initialized(input: StatusInput<'_>) -> bool {
     let StatusInput { pod, runtime, .. } = input;
     let Some(last) = pod.init_containers().last() else { return true };
     let has_finished = |last: &Container| {
-        let status = runtime.latest(&last.name);
+        let status = runtime.latest(&last.name).filter(|status| has_run(status));
         status.is_some_and(|status| is_sidecar(last) || ContainerStatus::succeeded(status))
     };
     let mut main = pod.pod_spec().containers.iter();
@@ -52,6 +52,11 @@ fn was_initialized(input: StatusInput<'_>) -> bool {
 /// the first was due.
 fn is_next_init_container(input: StatusInput<'_>, container: &Container) -> bool {
     let init = input.pod.init_containers();
-    let last = init.iter().rposition(|one| input.runtime.latest(&one.name).is_some());
+    let last = init.iter().rposition(|one| input.runtime.latest(&one.name).is_some_and(has_run));
     init.iter().take(last.unwrap_or(0) + 1).any(|one| one.name == container.name)
+}
+
+/// Whether this attempt of a container or an earlier one was started.
+fn has_run(latest: &ContainerStatus) -> bool {
+    latest.state != observed::ContainerState::Created || latest.attempt > 0
 }
