@@ -55,38 +55,34 @@ pub async fn tail_of_log(path: &Path) -> String {
 }
 
 /// Removes the logs of a pod whose containers were removed, so that no power cut brings them back.
+/// Logs that stay only take space, so they do not keep their pod from being deleted.
 pub async fn remove_for_pod(options: &Options, uid: &str) {
     for root in options.paths().pod_log_roots() {
-        warn_if_left(&root, uid, remove_below(&root, uid).await);
+        if let Err(error) = remove_below(&root, uid).await {
+            let root = root.display();
+            tracing::warn!("cannot delete a removed pod's logs: {error}; delete {root}/*_{uid}");
+        }
     }
     links::remove_dangling(&options.container_log_dir, &options.pod_log_dir).await;
-    // The pod's folder, which is deleted next, may be on another disk.
-    for directory in [&options.pod_log_dir, &options.container_log_dir] {
-        let owned = directory.clone();
-        let synced = tokio::task::spawn_blocking(move || sync_directory(&owned)).await;
-        warn_if_left(directory, uid, synced.unwrap_or_else(|error| Err(error.into())));
-    }
+    // The pod's folder, which is deleted next, may be on another disk. Some file systems cannot
+    // sync a directory, and there is no remedy to name.
+    let directories = [options.pod_log_dir.clone(), options.container_log_dir.clone()];
+    let sync = move || directories.map(|directory| sync_directory(&directory));
+    let _ = tokio::task::spawn_blocking(sync).await;
 }
 
 async fn remove_below(root: &Path, uid: &str) -> io::Result<()> {
     // The name of an orphaned pod is unknown after a boot.
-    let mut entries = tokio::fs::read_dir(root).await?;
+    let mut entries = match tokio::fs::read_dir(root).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
     while let Some(entry) = entries.next_entry().await? {
         if paths::holds_logs_of(&entry.file_name(), uid) {
             tokio::fs::remove_dir_all(entry.path()).await?;
         }
     }
     Ok(())
-}
-
-/// Logs that stay only take space, so they do not keep their pod from being deleted.
-fn warn_if_left(directory: &Path, uid: &str, removal: io::Result<()>) {
-    if let Err(error) = removal
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        let directory = directory.display();
-        tracing::warn!(uid, "a removed pod's logs may stay in {directory}; delete them: {error}");
-    }
 }
 
 #[cfg(test)]
@@ -107,5 +103,16 @@ mod tests {
         remove_below(root.path(), "12").await.unwrap();
 
         assert_eq!(directories.map(|directory| directory.exists()), [false, true, true]);
+    }
+
+    #[tokio::test]
+    async fn logs_that_stay_are_an_error_and_a_missing_root_is_none() {
+        let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join("shop_web_12"), "").unwrap();
+
+        let error = remove_below(root.path(), "12").await.unwrap_err();
+
+        assert_eq!(error.kind(), io::ErrorKind::NotADirectory);
+        remove_below(&root.path().join("missing"), "12").await.unwrap();
     }
 }

@@ -40,8 +40,10 @@ pub async fn remove_dangling(directory: &Path, logs: &Path) {
         if log.starts_with(logs)
             && matches!(tokio::fs::try_exists(&log).await, Ok(false))
             && super::rotate::rotated(&log).await.is_empty()
+            && let Err(error) = tokio::fs::remove_file(link.path()).await
+            && error.kind() != io::ErrorKind::NotFound
         {
-            let _ = tokio::fs::remove_file(link.path()).await;
+            tracing::warn!("cannot delete the dangling link {}: {error}", link.path().display());
         }
     }
 }

@@ -76,7 +76,7 @@ impl VolumeManager {
     }
 
     /// Releases the volumes of a pod that leaves this node. After [`Error::StillStaged`] the pod may
-    /// be deleted: another attempt is announced, for which its directory has to stay.
+    /// be deleted, but its directory has to stay, because the removal is retried.
     pub async fn tear_down(&self, uid: &str) -> Result<(), Error> {
         self.release(uid).await.inspect_err(|error| {
             if matches!(error, Error::StillStaged { .. }) {

@@ -68,7 +68,7 @@ impl Worker {
 
     async fn is_ready(&self) -> bool {
         // The Node's `Ready` condition may date from the previous process, so check the Lease too.
-        // It is read first, so that a renewal counts which comes before the proxy is healthy.
+        // It is read first, so that renewals before the proxy is healthy count too.
         let lease = self.client.get::<Lease>("kube-node-lease", &self.name).await;
         let renewed = lease.ok().and_then(|lease| lease.spec?.renew_time);
         renewed.is_some_and(|time| self.renewals.is_own(time.0))
