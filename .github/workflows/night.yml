@@ -28,7 +28,7 @@ jobs:
           - vm-install vm-restarts vm-fencing
           - vm-faults-1 vm-faults-2 vm-faults-3 vm-faults-4
           - vm-volumes-1 vm-volumes-2 vm-volumes-3 vm-volumes-4
-          - arm64-build arm64-api
+          - arm64-build arm64-files arm64-api
     container:
       image: rust:1.100-bookworm
       options: --privileged --cgroupns=host --init --volume /tmp

@@ -22,6 +22,10 @@ const ARCHIVE_BYTES_MAX: u64 = 130_000_000;
 pub(super) const DOWNLOADS: &str = "downloads";
 /// The binary as it was compiled, without its programs.
 pub(super) const COMPILED: &str = "compiled";
+pub(super) const COMPILED_FOR_ARM64: &str = match Arch::HOST {
+    Arch::Amd64 => "compiled-arm64",
+    Arch::Arm64 => COMPILED,
+};
 const INSTALLATIONS: &str = "binary(lab) & test(/^release::/)";
 /// The tests that take the binary or the package of release 0.2.0, if there is one.
 const FROM_HOST_PROGRAMS: &str =
@@ -48,9 +52,21 @@ pub(super) fn build(run: &Run<'_>) -> Result<()> {
     check_tags(run)?;
     setup::for_builds(run.environment, &[])?;
     let build = if run.is_profile_guided() { pgo::build } else { build::release };
-    let binary = build(run.environment)?;
+    keep(run, &build(run.environment)?, COMPILED)
+}
+
+pub(super) fn arm64_build(run: &Run<'_>) -> Result<()> {
+    // On arm64, the binary that the other stages test must not be replaced.
+    if !Arch::Arm64.is_foreign() && run.built(COMPILED).exists() {
+        return Ok(());
+    }
+    setup::for_builds(run.environment, &[])?;
+    keep(run, &build::release_for(run.environment, Arch::Arm64)?, COMPILED_FOR_ARM64)
+}
+
+fn keep(run: &Run<'_>, binary: &Path, name: &str) -> Result<()> {
     fs::create_dir_all(run.built(""))?;
-    fs::copy(binary, run.built(COMPILED))?;
+    fs::copy(binary, run.built(name))?;
     Ok(())
 }
 
@@ -73,8 +89,7 @@ pub(super) fn arm64_files(run: &Run<'_>) -> Result<()> {
     if !Arch::Arm64.is_foreign() && product(run).exists() {
         return Ok(());
     }
-    setup::for_builds(run.environment, &[])?;
-    make(run, Arch::Arm64, &build::release_for(run.environment, Arch::Arm64)?)
+    make(run, Arch::Arm64, &run.built(COMPILED_FOR_ARM64))
 }
 
 /// Writes the files of one architecture, and unpacks their archive.

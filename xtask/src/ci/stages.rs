@@ -71,8 +71,9 @@ pub(super) const STAGES: &[Stage] = &[
     on_release("vm-volumes-2", |run| guests::run(run, "vm-volumes-2")),
     on_release("vm-volumes-3", |run| guests::run(run, "vm-volumes-3")),
     on_release("vm-volumes-4", |run| guests::run(run, "vm-volumes-4")),
-    Stage::new("arm64-build", downloads::arm64_files).makes(downloads::unpacked(Arch::Arm64)),
-    Stage::new("arm64-api", downloads::arm64_api).after("arm64-build"),
+    Stage::new("arm64-build", downloads::arm64_build).makes(downloads::COMPILED_FOR_ARM64),
+    Stage::new("arm64-files", downloads::arm64_files).after("arm64-build").makes(downloads::unpacked(Arch::Arm64)),
+    Stage::new("arm64-api", downloads::arm64_api).after("arm64-files"),
 ];
 
 const fn on_release(name: &'static str, run: fn(&Run<'_>) -> Result<()>) -> Stage {
