@@ -64,8 +64,8 @@ pub async fn remove_for_pod(options: &Options, uid: &str) {
         }
     }
     links::remove_dangling(&options.container_log_dir, &options.pod_log_dir).await;
-    // The pod's folder, which is deleted next, may be on another disk. Some file systems cannot
-    // sync a directory, and there is no remedy to name.
+    // The pod's folder, which is deleted next, may be on another disk. A failed sync has no remedy:
+    // the logs are gone, and come back only if the power is cut soon.
     let directories = [options.pod_log_dir.clone(), options.container_log_dir.clone()];
     let sync = move || directories.map(|directory| sync_directory(&directory));
     let _ = tokio::task::spawn_blocking(sync).await;

@@ -199,6 +199,11 @@ fn ready(input: StatusInput<'_>, containers: &ConditionState) -> ConditionState 
     }
 }
 
+pub(super) fn was_reported_initialized(input: StatusInput<'_>) -> bool {
+    let mut reported = input.reported.conditions.iter().flatten();
+    reported.any(|old| old.type_ == "Initialized" && old.status == "True")
+}
+
 fn initialized(
     input: StatusInput<'_>,
     phase: &str,
@@ -209,9 +214,8 @@ fn initialized(
         return ConditionState { holds: true, reason: Some("PodCompleted"), message: None };
     }
     // A pod stays initialized while its sidecars stop or its init containers run again.
-    let mut reported = input.reported.conditions.iter().flatten();
     let mut states = containers.iter().filter_map(|status| status.state.as_ref());
-    if reported.any(|old| old.type_ == "Initialized" && old.status == "True")
+    if was_reported_initialized(input)
         || states.any(|state| state.running.is_some() || state.terminated.is_some())
     {
         return ConditionState::yes();

@@ -415,6 +415,7 @@ fn pod_stays_initialized() {
         (sidecar.to_owned(), false),
         (format!("{sidecar}\ncontainer web/0 running"), true),
         (format!("{sidecar}\ncontainer web/0 exited 0"), true),
+        (format!("{sidecar}\nends deleted"), false),
         (again.to_owned(), false),
         (format!("{again}\ninitialized"), true),
     ] {

@@ -4,7 +4,7 @@
 use k8s_openapi::api::core::v1::{Container, ContainerState, ContainerStateTerminated};
 use kontiki_kubelet_core::spec::{PodExt, is_sidecar};
 
-use super::{StatusInput, containers::ContainerType};
+use super::{StatusInput, conditions, containers::ContainerType};
 use crate::pod::{
     lifecycle::TerminationReason,
     observed::{self, ContainerStatus, SIGKILL_EXIT_CODE, UNKNOWN_MESSAGE, UNKNOWN_REASON},
@@ -40,12 +40,14 @@ pub(super) fn final_state(
 fn was_initialized(input: StatusInput<'_>) -> bool {
     let StatusInput { pod, runtime, .. } = input;
     let Some(last) = pod.init_containers().last() else { return true };
-    let has_finished = |last: &Container| {
-        let status = runtime.latest(&last.name).filter(|status| has_run(status));
-        status.is_some_and(|status| is_sidecar(last) || ContainerStatus::succeeded(status))
+    let has_finished = if is_sidecar(last) {
+        // A sidecar that has stopped does not show whether it had passed its startup probe.
+        conditions::was_reported_initialized(input)
+    } else {
+        runtime.latest(&last.name).is_some_and(ContainerStatus::succeeded)
     };
     let mut main = pod.pod_spec().containers.iter();
-    has_finished(last) || main.any(|container| runtime.latest(&container.name).is_some())
+    has_finished || main.any(|container| runtime.latest(&container.name).is_some())
 }
 
 /// Whether an init container is at or before the last init container that ran. If none ran, only
