@@ -259,7 +259,7 @@ impl ApiServer {
     }
 
     /// Serves a listener until the tasks are stopped.
-    pub fn serve(&self, listener: TcpListener, config: rustls::ServerConfig, tasks: &Tasks) {
+    pub fn serve(&self, listener: TcpListener, config: tls::Acceptor, tasks: &Tasks) {
         // Connections may use two thirds of the file descriptors, because each node has two
         // connections.
         let limits = Limits::new(CONNECTION, 2 * open_files::share(3, CONNECTIONS_MAX / 2));
@@ -272,7 +272,7 @@ impl ApiServer {
         &self,
         part: &'static str,
         listener: TcpListener,
-        config: rustls::ServerConfig,
+        config: tls::Acceptor,
         tasks: &Tasks,
     ) {
         let limits = Limits::new(CONNECTION, SCRAPERS_MAX);
@@ -284,7 +284,7 @@ impl ApiServer {
         part: Option<Part>,
         limits: Limits,
         listener: TcpListener,
-        config: rustls::ServerConfig,
+        config: tls::Acceptor,
         tasks: &Tasks,
     ) {
         let port = Port {

@@ -44,7 +44,7 @@ pub(crate) fn serve_store(config: &Common, tasks: &Tasks) -> Result<()> {
 pub(crate) fn serve_components(
     config: &Common,
     api: &ApiServer,
-    tls: &rustls::ServerConfig,
+    tls: &kontiki_base::tls::Acceptor,
     tasks: &Tasks,
 ) -> Result<()> {
     for (part, port) in SECURE {

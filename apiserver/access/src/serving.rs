@@ -17,7 +17,7 @@ use kontiki_files::{
     settings::{Result, at, unreadable},
     text,
 };
-use rustls::{ServerConfig, pki_types::UnixTime};
+use rustls::pki_types::UnixTime;
 
 pub use self::{cipher_suites::CipherSuites, named::NamedCertKey};
 
@@ -82,7 +82,7 @@ impl Settings {
         identity: &Credentials,
         cluster: &Roots,
         tasks: &Tasks,
-    ) -> Result<ServerConfig> {
+    ) -> Result<tls::Acceptor> {
         // Go's clients send a certificate only if the handshake names its CA.
         let hints = self.user_roots(cluster);
         let mut config = tls::server_config_with(
@@ -98,7 +98,7 @@ impl Settings {
             tasks.spawn_permanent("certificates by name", resolver.clone(), |resolver, tasks| {
                 resolver.run(tasks.shutdown())
             });
-            config.cert_resolver = resolver;
+            config = config.with(|config| config.cert_resolver = resolver.clone());
         }
         Ok(config)
     }

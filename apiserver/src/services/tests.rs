@@ -134,8 +134,7 @@ async fn start_server(tasks: &Tasks, identity: &Identity, roots: &Roots) -> Sock
     let own = probe.local_addr().unwrap().ip();
     let listener = tokio::net::TcpListener::bind((own, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
-    let config = tls::server_config(identity, roots, ClientCertificates::Optional, &[]).unwrap();
-    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+    let acceptor = tls::server_config(identity, roots, ClientCertificates::Optional, &[]).unwrap();
     let shutdown = tasks.shutdown();
     tasks.spawn_infallible(TaskKind::logged("test server"), async move {
         let serving = async {

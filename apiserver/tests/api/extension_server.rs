@@ -2,7 +2,7 @@
 //!
 //! It has one group and version, and answers other requests with what it got.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc};
+use std::{convert::Infallible, net::SocketAddr};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -65,8 +65,7 @@ impl Extension {
         let identity = self.authority.issue(&request).unwrap();
         let clients = &self.cluster.options.front_proxy.roots;
         let required = ClientCertificates::Required;
-        let config = tls::server_config(&identity, clients, required, &[b"http/1.1"]).unwrap();
-        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+        let acceptor = tls::server_config(&identity, clients, required, &[b"http/1.1"]).unwrap();
         let (tasks, answers) = (self.cluster.tasks.clone(), self.answers.subscribe());
         let own = (self.group, self.version);
         let shutdown = self.cluster.tasks.shutdown();

@@ -113,10 +113,9 @@ async fn kubelet(cluster: &Cluster) -> (std::net::SocketAddr, mpsc::Receiver<Kub
     let request = CertificateRequest::serving("n1", Vec::new(), vec![local], Usage::Server);
     let identity = cluster.authority.issue(&request).unwrap();
     let roots = Roots { pem: cluster.authority.certificate_pem.clone() };
-    let config =
+    let acceptor =
         tls::server_config(&identity, &roots, ClientCertificates::Required, &[b"http/1.1"])
             .unwrap();
-    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let listener = TcpListener::bind((local, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
     let (sender, requests) = mpsc::channel(4);

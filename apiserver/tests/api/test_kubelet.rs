@@ -3,7 +3,6 @@
 use std::{
     convert::Infallible,
     net::{IpAddr, SocketAddr},
-    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -39,9 +38,8 @@ pub(crate) async fn start_at(
     let identity = cluster.authority.issue(&request).unwrap();
     let roots = Roots { pem: cluster.authority.certificate_pem.clone() };
     let alpn: [&[u8]; 1] = [b"http/1.1"];
-    let config =
+    let acceptor =
         tls::server_config(&identity, &roots, ClientCertificates::Required, &alpn).unwrap();
-    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
     let listener = tokio::net::TcpListener::bind((local, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
     let shutdown = cluster.tasks.shutdown();

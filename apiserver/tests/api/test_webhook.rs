@@ -55,8 +55,7 @@ impl Webhook {
         let ca_bundle = STANDARD.encode(&pem);
         let alpn: [&[u8]; 2] = [b"h2", b"http/1.1"];
         let clients = ClientCertificates::Optional;
-        let config = tls::server_config(&identity, &Roots { pem }, clients, &alpn).unwrap();
-        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+        let acceptor = tls::server_config(&identity, &Roots { pem }, clients, &alpn).unwrap();
         let listener = tokio::net::TcpListener::bind((local, 0)).await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let state = Arc::new(State {

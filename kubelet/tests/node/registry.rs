@@ -58,8 +58,8 @@ impl Registry {
         *registries = Registries::parse(&file.to_string()).unwrap();
         registries.mirrors_only = true;
 
-        let config = tls::server_config(&identity, &roots, ClientCertificates::Requested, &[]);
-        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+        let acceptor =
+            tls::server_config(&identity, &roots, ClientCertificates::Requested, &[]).unwrap();
         let registry = Registry::default();
         let serving = registry.clone();
         Tasks::new().spawn_infallible(TaskKind::logged("registry"), async move {

@@ -149,7 +149,7 @@ impl<S: Serve> Service<S> {
     }
 
     /// Serves a port until the tasks are stopped; returns once its connections have ended.
-    pub async fn run(self, listener: TcpListener, tls: rustls::ServerConfig, tasks: Tasks) {
+    pub async fn run(self, listener: TcpListener, tls: crate::tls::Acceptor, tasks: Tasks) {
         let limits = self.options.limits.clone();
         let Service { options, serve, trust } = self;
         let connections = connection::Connections { options, serve, trust };

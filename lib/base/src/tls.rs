@@ -11,18 +11,20 @@ pub mod subject;
 use std::{path::Path, sync::Arc};
 
 use rustls::{
-    ClientConfig, ConfigBuilder, RootCertStore, ServerConfig, SupportedCipherSuite, WantsVerifier,
+    ClientConfig, ConfigBuilder, RootCertStore, SupportedCipherSuite, WantsVerifier,
     crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
 };
 
+mod acceptor;
 mod credentials;
 mod requested;
 mod server_verifier;
 mod system;
 mod trust;
 
+pub use acceptor::Acceptor;
 pub use credentials::Credentials;
 pub use server_verifier::{CertificateVerifier, ChainVerifier, verifier};
 pub use system::system_roots;
@@ -113,12 +115,6 @@ pub fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
     builder.with_safe_default_protocol_versions().expect("aws-lc supports the default versions")
 }
 
-/// Begins a server's configuration with TLS 1.2 and 1.3.
-pub fn server_builder() -> ConfigBuilder<ServerConfig, WantsVerifier> {
-    let builder = ServerConfig::builder_with_provider(provider());
-    builder.with_safe_default_protocol_versions().expect("aws-lc supports the default versions")
-}
-
 /// Makes aws-lc the process's provider. Harmless when called again.
 pub fn install_provider() {
     let _ = aws_lc_rs::default_provider().install_default();
@@ -144,7 +140,7 @@ pub fn server_config(
     client_roots: &Roots,
     clients: ClientCertificates,
     alpn: &[&[u8]],
-) -> Result<ServerConfig, Error> {
+) -> Result<Acceptor, Error> {
     server_config_with(aws_lc_rs::DEFAULT_CIPHER_SUITES, identity, client_roots, clients, alpn)
 }
 
@@ -155,23 +151,21 @@ pub fn server_config_with(
     client_roots: &Roots,
     clients: ClientCertificates,
     alpn: &[&[u8]],
-) -> Result<ServerConfig, Error> {
+) -> Result<Acceptor, Error> {
     install_provider();
     let credentials: Credentials = identity.into();
     let verifier =
         Arc::new(trust::RotatingClientVerifier::new(credentials.trust(client_roots)?, clients)?);
     credentials.key()?;
-    let provider =
-        CryptoProvider { cipher_suites: suites.to_vec(), ..aws_lc_rs::default_provider() };
-    let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
-        .with_safe_default_protocol_versions()
-        .map_err(|e| Error::Config(e.to_string()))?
-        .with_client_cert_verifier(verifier)
-        .with_cert_resolver(Arc::new(credentials));
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.send_tls13_tickets = 0;
-    config.alpn_protocols = alpn.iter().map(|p| p.to_vec()).collect();
-    Ok(config)
+    let credentials = Arc::new(credentials);
+    Acceptor::new(suites, |builder| {
+        let builder = builder.with_client_cert_verifier(verifier.clone());
+        let mut config = builder.with_cert_resolver(credentials.clone());
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+        config.alpn_protocols = alpn.iter().map(|p| p.to_vec()).collect();
+        config
+    })
 }
 
 fn client_verifier(

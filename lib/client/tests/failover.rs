@@ -4,10 +4,7 @@
 
 use std::{
     net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -63,9 +60,9 @@ impl Cluster {
             Usage::Server,
         );
         let identity = self.authority.issue(&request).unwrap();
-        let config =
-            tls::server_config(&identity, &self.roots(), ClientCertificates::Optional, &[b"h2"]);
-        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+        let acceptor =
+            tls::server_config(&identity, &self.roots(), ClientCertificates::Optional, &[b"h2"])
+                .unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let power = self.tasks.shutdown().child_token();

@@ -18,6 +18,7 @@ use rustls::{
     ServerConfig,
     crypto::aws_lc_rs,
     pki_types::{CertificateDer, PrivatePkcs8KeyDer, UnixTime},
+    server::ClientHello,
     sign::{CertifiedKey, SingleCertAndKey},
 };
 
@@ -30,7 +31,7 @@ use crate::presented::{self, Outcome};
 pub(crate) struct ClientPolicy {
     /// Unique in this process; 0 if clients are not asked for certificates.
     id: u64,
-    config: ServerConfig,
+    acceptor: tls::Acceptor,
     authorities: ExternalAuthorities,
     is_required: bool,
 }
@@ -110,8 +111,8 @@ pub(crate) struct Handshake {
 }
 
 impl Handshake {
-    pub(crate) fn config(&self, is_http: bool) -> Arc<ServerConfig> {
-        let mut config = self.policy.config.clone();
+    pub(crate) fn config(&self, hello: &ClientHello<'_>, is_http: bool) -> Arc<ServerConfig> {
+        let mut config = ServerConfig::clone(self.policy.acceptor.config(hello));
         config.cert_resolver = Arc::new(SingleCertAndKey::from(self.certificate.clone()));
         if is_http {
             config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
@@ -145,10 +146,14 @@ impl Handshakes {
 
         tls::install_provider();
         let resolver = Arc::new(SingleCertAndKey::from(certificate.clone()));
-        let mut config = tls::server_builder().with_no_client_auth().with_cert_resolver(resolver);
-        config.ticketer = aws_lc_rs::Ticketer::new()?;
+        let ticketer = aws_lc_rs::Ticketer::new()?;
+        let acceptor = tls::Acceptor::new(aws_lc_rs::DEFAULT_CIPHER_SUITES, |builder| {
+            let mut config = builder.with_no_client_auth().with_cert_resolver(resolver.clone());
+            config.ticketer = ticketer.clone();
+            config
+        })?;
         let authorities = ExternalAuthorities::default();
-        let policy = Arc::new(ClientPolicy { id: 0, config, authorities, is_required: false });
+        let policy = Arc::new(ClientPolicy { id: 0, acceptor, authorities, is_required: false });
         let fallback = Handshake { certificate, policy };
         Ok(Handshakes { fallback, identity, policies: Mutex::default(), next_id: 1.into() })
     }
@@ -169,7 +174,7 @@ impl Handshakes {
             if is_required { ClientCertificates::Required } else { ClientCertificates::Requested };
         let policy = Arc::new(ClientPolicy {
             id: self.next_id.fetch_add(1, Relaxed),
-            config: tls::server_config(&self.identity, roots, clients, &[]).ok()?,
+            acceptor: tls::server_config(&self.identity, roots, clients, &[]).ok()?,
             authorities,
             is_required,
         });

@@ -242,7 +242,7 @@ impl TcpPort {
         // A failure is ignored, because it only means that a dead peer is noticed later.
         let _ = splice::keep_alive(&client.stream)
             .and_then(|()| SockRef::from(&client.stream).set_tcp_user_timeout(Some(UNREAD_MAX)));
-        let config = handshake.config(target.is_none());
+        let config = handshake.config(&hello, target.is_none());
         let client =
             Box::new(StartHandshake::from_parts(accepted, client).into_stream(config).await?);
         let chain = client.get_ref().1.peer_certificates().unwrap_or_default();

@@ -4,7 +4,7 @@
 
 use kontiki_base::tls::{self, ChainVerifier, ClientCertificates, Trust};
 use rustls::{
-    ClientConfig, Error, ServerConfig,
+    ClientConfig, Error,
     client::verify_server_cert_signed_by_trust_anchor,
     crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, UnixTime},
@@ -16,7 +16,7 @@ use crate::options::PeerTls;
 const ALPN: &[&[u8]] = &[b"h2"];
 
 /// The configuration for accepting peers.
-pub(super) fn server(peer: &PeerTls) -> Result<ServerConfig, tls::Error> {
+pub(super) fn server(peer: &PeerTls) -> Result<tls::Acceptor, tls::Error> {
     tls::server_config(&peer.identity, &peer.roots, ClientCertificates::Required, ALPN)
 }
 

@@ -19,7 +19,6 @@ use tokio::{
     process::Command,
     task::JoinSet,
 };
-use tokio_rustls::TlsAcceptor;
 
 /// What the node does when it is asked to save a volume.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,8 +56,7 @@ impl Node {
             Usage::Server,
         ))?;
         let roots = Roots::load(&pki.join("ca.crt"))?;
-        let config = tls::server_config(identity, &roots, ClientCertificates::Required, &[])?;
-        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let acceptor = tls::server_config(identity, &roots, ClientCertificates::Required, &[])?;
         let [port] = kontiki_testkit::ports::reserve()?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
         let disk = Arc::new(Disk { directory: tempfile::tempdir()?, faults: Mutex::default() });
@@ -101,7 +99,7 @@ impl Disk {
         self.directory.path().join(format!("{volume}.img"))
     }
 
-    async fn serve(self: Arc<Self>, acceptor: TlsAcceptor, stream: TcpStream) -> Result<()> {
+    async fn serve(self: Arc<Self>, acceptor: tls::Acceptor, stream: TcpStream) -> Result<()> {
         stream.set_nodelay(true)?;
         let mut stream = acceptor.accept(stream).await?;
         let mut head = Vec::new();

@@ -8,7 +8,7 @@ use rustls::{
     ClientConfig, SupportedProtocolVersion,
     version::{TLS12, TLS13},
 };
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsConnector;
 
 use super::*;
 
@@ -47,7 +47,7 @@ impl World {
         [("crt", chain_pem), ("key", key_pem)].map(write).join(",")
     }
 
-    fn server(&self, cipher_suites: CipherSuites, flags: &[String]) -> Result<ServerConfig> {
+    fn server(&self, cipher_suites: CipherSuites, flags: &[String]) -> Result<tls::Acceptor> {
         let named = flags.iter().map(|flag| flag.parse()).collect::<Result<_>>()?;
         let own = self.issue("own", "kubernetes.default.svc nodes.a.test").into();
         let settings = Settings { cipher_suites, named, client_ca: None };
@@ -58,7 +58,7 @@ impl World {
     /// succeeds.
     async fn connect(
         &self,
-        server: &ServerConfig,
+        server: &tls::Acceptor,
         name: &'static str,
         version: &'static SupportedProtocolVersion,
     ) -> Option<(String, &'static str)> {
@@ -70,7 +70,7 @@ impl World {
         let (near, far) = tokio::io::duplex(1 << 16);
         let (connected, _) = tokio::join!(
             TlsConnector::from(Arc::new(client)).connect(name.try_into().unwrap(), near),
-            TlsAcceptor::from(Arc::new(server.clone())).accept(far),
+            server.accept(far),
         );
         let (_, session) = connected.ok()?.into_inner();
         let (_, leaf) =

@@ -12,7 +12,6 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
 };
-use tokio_rustls::TlsAcceptor;
 
 use super::world::{CHALLENGES, World, asking, gateway, https, ingress, secret};
 use crate::{requests::Request, secret::lifetime};
@@ -94,7 +93,7 @@ async fn the_next_leader_respects_retry_after() {
     world.put("ingresses", ingress("shop", 2020, &["shop.example"]));
     world.elect();
     let stream = listener.accept().await.unwrap().0;
-    let mut stream = TlsAcceptor::from(Arc::new(config.unwrap())).accept(stream).await.unwrap();
+    let mut stream = config.unwrap().accept(stream).await.unwrap();
     stream.read_u8().await.unwrap();
     let response = "HTTP/1.1 429 Too Many\r\nretry-after: 86400\r\ncontent-length: 0\r\n\r\n";
     stream.write_all(response.as_bytes()).await.unwrap();

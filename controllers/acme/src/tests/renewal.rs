@@ -1,7 +1,7 @@
 //! Tests of renewal information (RFC 9773). They use a mock server, because Debian's pebble does
 //! not support it.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use futures::FutureExt;
 use instant_acme::CertificateIdentifier;
@@ -13,7 +13,6 @@ use tokio::{
     net::TcpListener,
     time::timeout,
 };
-use tokio_rustls::TlsAcceptor;
 
 use super::world::World;
 use crate::renewal::Advisor;
@@ -23,7 +22,7 @@ async fn answer(world: &World, listener: &TcpListener, status: u16, body: &str) 
     let roots = Roots { pem: world.identity.chain_pem.clone() };
     let config = tls::server_config(&world.identity, &roots, ClientCertificates::Optional, &[]);
     let stream = listener.accept().await.unwrap().0;
-    let mut stream = TlsAcceptor::from(Arc::new(config.unwrap())).accept(stream).await.unwrap();
+    let mut stream = config.unwrap().accept(stream).await.unwrap();
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") && stream.read_buf(&mut head).await.unwrap() > 0 {}
     let length = body.len();

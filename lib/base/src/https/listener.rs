@@ -8,7 +8,6 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{sleep, timeout},
 };
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::Stream;
@@ -16,6 +15,7 @@ use crate::{
     splice,
     tasks::{TaskKind, Tasks, run_with_grace},
     throttle::RareWarning,
+    tls::Acceptor,
 };
 
 /// Pause after `accept` has failed: most likely the process has too many open files, and other tasks
@@ -73,7 +73,7 @@ pub trait Handler: Send + Sync + 'static {
 /// A port that speaks TLS.
 pub struct Listener {
     listener: TcpListener,
-    tls: TlsAcceptor,
+    tls: Acceptor,
     limits: Limits,
     connection_permits: Arc<Semaphore>,
     handshakes: Arc<Semaphore>,
@@ -89,10 +89,10 @@ struct Accepted {
 
 impl Listener {
     /// A listener with a TLS configuration and limits.
-    pub fn new(listener: TcpListener, tls: rustls::ServerConfig, limits: Limits) -> Listener {
+    pub fn new(listener: TcpListener, tls: Acceptor, limits: Limits) -> Listener {
         Listener {
             listener,
-            tls: TlsAcceptor::from(Arc::new(tls)),
+            tls,
             connection_permits: Arc::new(Semaphore::new(limits.connections_max)),
             handshakes: Arc::new(Semaphore::new(limits.handshakes_max)),
             limits,
@@ -154,7 +154,7 @@ fn is_client_error(error: &io::Error) -> bool {
 /// One connection, from its handshake to its end.
 async fn connect<H: Handler>(
     accepted: Accepted,
-    tls: TlsAcceptor,
+    tls: Acceptor,
     limits: Limits,
     handler: Arc<H>,
     shutdown: CancellationToken,
@@ -164,7 +164,7 @@ async fn connect<H: Handler>(
     // A failure is ignored: without keep-alive, a dead peer is merely noticed later.
     let _ = splice::keep_alive(&stream);
     let stream = BufReader::with_capacity(limits.read_bytes.max(1), stream);
-    let secured = Box::pin(timeout(limits.handshake_max, tls.accept(stream)));
+    let secured = timeout(limits.handshake_max, tls.accept(stream));
     let stream = match run_with_grace(&shutdown, HANDSHAKE_GRACE, secured).await {
         Some(Ok(Ok(stream))) => Stream::new(stream, permit),
         // Clients give up on a server that is paused. One that refuses a certificate sends an alert.

@@ -128,7 +128,7 @@ impl ResolvesClientCert for Credentials {
 #[cfg(test)]
 mod tests {
     use rustls::pki_types::ServerName;
-    use tokio_rustls::{TlsAcceptor, TlsConnector};
+    use tokio_rustls::TlsConnector;
 
     use super::*;
     use crate::{
@@ -146,8 +146,7 @@ mod tests {
         let first = |identity: &Identity| certificates(&identity.chain_pem).unwrap().remove(0);
         let (server, client) = (Credentials::from(issue()), Credentials::from(issue()));
         let required = ClientCertificates::Required;
-        let config = tls::server_config(&server, &roots, required, &[]).unwrap();
-        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let acceptor = tls::server_config(&server, &roots, required, &[]).unwrap();
         let config = tls::renewable_client_config(&roots, &client, &[]).unwrap();
         let connector = TlsConnector::from(Arc::new(config));
         for _ in 0..3 {

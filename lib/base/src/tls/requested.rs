@@ -98,13 +98,13 @@ mod tests {
     use std::sync::Arc;
 
     use rustls::{
-        ClientConfig, ServerConfig, SupportedProtocolVersion,
+        ClientConfig, SupportedProtocolVersion,
         client::ResolvesClientCert,
         pki_types::{PrivateKeyDer, ServerName, pem::PemObject as _},
         sign::CertifiedKey,
         version::{TLS12, TLS13},
     };
-    use tokio_rustls::{TlsAcceptor, TlsConnector};
+    use tokio_rustls::TlsConnector;
 
     use super::*;
     use crate::{
@@ -127,7 +127,7 @@ mod tests {
     }
 
     struct Server {
-        config: Arc<ServerConfig>,
+        config: tls::Acceptor,
         roots: Roots,
     }
 
@@ -139,7 +139,7 @@ mod tests {
         let roots = Roots { pem: authority.certificate_pem };
         let clients = ClientCertificates::Requested;
         let config = tls::server_config(&identity, &roots, clients, &[]).unwrap();
-        Server { config: Arc::new(config), roots }
+        Server { config, roots }
     }
 
     /// The first certificate that a server sees of a client that shows `chain` and signs with
@@ -161,7 +161,7 @@ mod tests {
         let (near, far) = tokio::io::duplex(64 << 10);
         let name = ServerName::try_from("server").unwrap();
         let (accepted, _connected) = tokio::join!(
-            TlsAcceptor::from(server.config.clone()).accept(near),
+            server.config.accept(near),
             TlsConnector::from(Arc::new(config)).connect(name, far),
         );
         let accepted = accepted?;

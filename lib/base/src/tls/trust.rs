@@ -174,7 +174,7 @@ fn general(error: impl std::fmt::Display) -> rustls::Error {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use tokio_rustls::{TlsAcceptor, TlsConnector};
+    use tokio_rustls::TlsConnector;
 
     use super::*;
     use crate::{
@@ -198,8 +198,7 @@ mod tests {
         let linked = Authority { certificate_pem: cross, key_pem: new.key_pem.clone() };
         let (server, client) = (Credentials::from(issue(&old)), Credentials::from(issue(&old)));
         let required = ClientCertificates::Required;
-        let config = tls::server_config(&server, &roots(&[&old]), required, &[]).unwrap();
-        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let acceptor = tls::server_config(&server, &roots(&[&old]), required, &[]).unwrap();
         let config = tls::renewable_client_config(&roots(&[&old]), &client, &[]).unwrap();
         let connector = TlsConnector::from(Arc::new(config));
         let works = async || {

@@ -13,7 +13,7 @@ use kontiki_json::{Value, json};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsConnector, client::TlsStream};
+use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::tests::world::{connections, get_from, read, run};
 
@@ -76,9 +76,9 @@ impl Authority {
     /// Starts a pod that responds with the handshake's server name, its version, and whether it had
     /// a client certificate.
     pub(super) async fn pod(&self, host: &str) -> SocketAddr {
-        let config =
-            tls::server_config(self.issue(host), &self.roots, ClientCertificates::Optional, &[]);
-        let acceptor = TlsAcceptor::from(Arc::new(config.unwrap()));
+        let acceptor =
+            tls::server_config(self.issue(host), &self.roots, ClientCertificates::Optional, &[])
+                .unwrap();
         connections(move |stream| {
             let accepting = acceptor.accept(stream);
             async move {
