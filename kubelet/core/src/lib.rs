@@ -20,6 +20,5 @@ pub mod spec;
 pub mod state_file;
 pub mod tokens;
 pub mod walk;
-pub mod yaml;
 
 pub use node::{NodeHandle, PodWorkers, StatusTrigger};

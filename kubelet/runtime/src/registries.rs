@@ -7,7 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use kontiki_kubelet_core::{state_file::write_durably, yaml};
+use kontiki_files::yaml;
+use kontiki_kubelet_core::state_file::write_durably;
 use serde::Deserialize;
 use toml::Table;
 use url::Url;
@@ -111,7 +112,8 @@ fn is_host(text: &str) -> bool {
 impl Registries {
     /// Reads and checks the text of the file.
     pub fn parse(text: &str) -> Result<Registries, String> {
-        let all = yaml::parse_secret::<Option<Registries>>(text)?.unwrap_or_default();
+        let all = yaml::parse::<Option<Registries>>(text).map_err(|error| error.to_string())?;
+        let all = all.unwrap_or_default();
         if let Some(name) = all.names().find(|name| *name != ALL && !is_host(name)) {
             return Err(format!("the registry {name:?} must be HOST, HOST:PORT or \"*\""));
         }
@@ -301,6 +303,10 @@ configs:
             ("mirrors: {a.io: {endpoint: ['https://u:s3cret@b']}}", "belong in configs"),
             ("mirrors: {a.io: {rewrite: {a: b}}}", "rewrite is not supported"),
             ("mirrors: {'..': {}}", "must be HOST"),
+            (
+                "configs:\n  a.io:\u{a0}\n    auth: {password: s3cret}",
+                "line 2 has a no-break space",
+            ),
             ("configs: {'https://a.io': {}}", "must be HOST"),
             ("configs: {'*': {auth: {password: s3cret}}}", "every registry"),
             ("configs: {a.io: {auth: {password: s3cret, user: u}}}", "unknown field `user`"),

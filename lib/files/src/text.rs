@@ -29,6 +29,11 @@ pub fn read_from(source: impl Read, name: &str) -> Result<String> {
     decode(bytes).with_context(|| format!("cannot read {name}"))
 }
 
+/// Splits a text into lines that end with LF, CRLF or a bare CR.
+pub fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(|line| line.split('\r'))
+}
+
 /// Decodes a file, without its byte order mark.
 fn decode(bytes: Vec<u8>) -> Result<String> {
     match bytes.as_slice() {

@@ -20,7 +20,7 @@ impl StaticTokens {
     /// The number of the invalid line and the reason.
     pub fn parse(text: &str) -> Result<StaticTokens, String> {
         let mut users = HashMap::new();
-        for (number, line) in text.lines().enumerate() {
+        for (number, line) in kontiki_files::text::lines(text).enumerate() {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
                 continue;
@@ -96,5 +96,15 @@ mod tests {
         assert!(tokens.user_of("other").is_none());
         let error = StaticTokens::parse("a,b").err().unwrap();
         assert!(error.contains("at least 3 columns"), "{error}");
+    }
+
+    #[test]
+    fn every_line_end_separates_tokens() {
+        for end in ["\n", "\r\n", "\r"] {
+            let tokens = StaticTokens::parse(&format!("one,jane,u1,dev{end}two,joe,u2{end}"));
+            let tokens = tokens.unwrap();
+            assert_eq!(tokens.user_of("one").unwrap().groups, ["dev"]);
+            assert_eq!(tokens.user_of("two").unwrap().name, "joe");
+        }
     }
 }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use kontiki_kubelet_core::yaml;
+use kontiki_files::{text, yaml};
 use kontiki_kubelet_runtime::programs::is_executable;
 use serde::Deserialize;
 
@@ -96,7 +96,7 @@ pub fn load(path: &Path, bin_dir: &Path) -> Result<Vec<ProviderConfig>, String> 
     }
     let mut all: Vec<ProviderConfig> = Vec::new();
     for file in files {
-        let text = fs::read_to_string(&file).map_err(|error| error.to_string());
+        let text = text::read(&file).map_err(|error| format!("{error:#}"));
         text.and_then(|text| add(&mut all, &text, bin_dir))
             .map_err(|problem| format!("{}: {problem}", file.display()))?;
     }
@@ -107,7 +107,7 @@ pub fn load(path: &Path, bin_dir: &Path) -> Result<Vec<ProviderConfig>, String> 
 }
 
 fn add(all: &mut Vec<ProviderConfig>, text: &str, bin_dir: &Path) -> Result<(), String> {
-    let file: File = yaml::parse_secret(text)?;
+    let file: File = yaml::parse(text).map_err(|error| error.to_string())?;
     if file.kind != "CredentialProviderConfig"
         || !is_of(&file.api_version, "kubelet.config.k8s.io/")
     {
