@@ -171,6 +171,8 @@ impl RequestContext {
     pub fn writer(&self, dry_run: bool) -> Writer {
         Writer {
             user: self.user.clone(),
+            is_component: matches!(self.source, Source::InProcess { .. })
+                || self.user.node_name().is_some(),
             now: self.now,
             fence: self.fence(),
             dry_run,

@@ -9,6 +9,7 @@ mod depth;
 pub mod field_manager;
 pub mod get;
 pub mod list;
+mod marks;
 pub mod metadata;
 pub mod negotiation;
 mod node_view;

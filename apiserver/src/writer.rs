@@ -15,6 +15,8 @@ use crate::{
 #[derive(Clone)]
 pub struct Writer {
     pub user: Arc<UserInfo>,
+    /// Whether the writer is a part of this server or a node, which know Kontiki's marks.
+    pub is_component: bool,
     /// Time of the request.
     pub now: Timestamp,
     /// The leadership that the write is valid under; the store refuses it once that has ended.
@@ -54,6 +56,7 @@ impl Writer {
     pub fn server() -> Writer {
         Writer {
             user: Arc::new(UserInfo::new("system:apiserver", &[kontiki_api::user::MASTERS])),
+            is_component: true,
             now: Timestamp::now(),
             fence: None,
             dry_run: false,

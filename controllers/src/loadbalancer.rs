@@ -42,6 +42,7 @@ const HEAD_START: Duration = Duration::from_secs(5);
 
 pub(crate) struct LoadBalancerController {
     pool: Vec<AddressRange>,
+    gateways: Vec<std::net::IpAddr>,
     rivals: Rivals,
 }
 
@@ -49,6 +50,7 @@ impl LoadBalancerController {
     pub(crate) fn new(options: &Options) -> LoadBalancerController {
         LoadBalancerController {
             pool: options.load_balancer_pool.clone(),
+            gateways: options.gateways.clone(),
             rivals: Rivals::default(),
         }
     }
@@ -74,9 +76,7 @@ impl Controller for LoadBalancerController {
 
     fn wake(&self, cache: &ClusterCache, change: &Change<'_>, keys: &mut Keys) {
         match change {
-            Change::Service(delta)
-                if delta.sides().any(|service| wants_balancer(service) || is_managed(service)) =>
-            {
+            Change::Service(delta) if delta.sides().any(is_relevant) => {
                 let is_ours = |address: std::net::IpAddr| {
                     self.pool.iter().any(|range| range.contains(address))
                         || cache
@@ -110,7 +110,7 @@ impl Controller for LoadBalancerController {
 
     fn all(&self, cache: &ClusterCache, keys: &mut Keys) {
         let services = cache.services.iter();
-        let balanced = services.filter(|service| wants_balancer(service) || is_managed(service));
+        let balanced = services.filter(|service| is_relevant(service));
         keys.extend(balanced.map(|service| Key::from_object(&**service)));
         keys.insert(all_addresses());
     }
@@ -156,6 +156,23 @@ fn is_managed(service: &Service) -> bool {
     source(service).is_some()
 }
 
+fn is_relevant(service: &Service) -> bool {
+    wants_balancer(service) || is_managed(service) || !ingress(service).is_empty()
+}
+
+/// Whether a Service has addresses of the pool, which no other controller gives and nobody announces
+/// without the annotation.
+fn has_lost_annotation(pool: &[AddressRange], service: &Service) -> bool {
+    let is_in_pool = |point: &LoadBalancerIngress| {
+        address_of(point).is_some_and(|address| pool.iter().any(|range| range.contains(address)))
+    };
+    let points = ingress(service);
+    !points.is_empty()
+        && points.iter().all(is_in_pool)
+        && !is_left_to_other(service)
+        && service.spec.as_ref().is_some_and(|spec| spec.load_balancer_class.is_none())
+}
+
 fn is_left_to_other(service: &Service) -> bool {
     service.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(LEFT_ANNOTATION))
 }
@@ -172,7 +189,7 @@ fn address_of(point: &LoadBalancerIngress) -> Option<std::net::IpAddr> {
 /// Takes a Service over, or gives it back.
 fn plan_service(pool: &[AddressRange], service: &Service) -> Plan {
     if !wants_balancer(service) {
-        return if is_managed(service) {
+        return if is_managed(service) || has_lost_annotation(pool, service) {
             clean_up(service)
         } else if is_left_to_other(service) && !service.is_deleting() {
             let mut plan = Plan::default();
@@ -190,7 +207,7 @@ fn plan_service(pool: &[AddressRange], service: &Service) -> Plan {
         None if is_left_to_other(service) => {
             return Plan::nothing("it is left to another controller");
         }
-        None if has_address => {
+        None if has_address && !has_lost_annotation(pool, service) => {
             return Plan::nothing("another controller has given it an address");
         }
         // Keep pool addresses from a previous leader, even if this leader has no pool configured.
@@ -280,7 +297,7 @@ fn plan_addresses(
     cache: &ClusterCache,
     context: Context<'_>,
 ) -> Plan {
-    let LoadBalancerController { pool, rivals } = controller;
+    let LoadBalancerController { pool, gateways, rivals } = controller;
     let all = cache.services.iter().filter(|service| wants_balancer(service));
     let mut managed: Vec<&Arc<Service>> = all.filter(|service| is_managed(service)).collect();
     if managed.is_empty() {
@@ -294,7 +311,8 @@ fn plan_addresses(
     let is_from_pool = |service: &&&Arc<Service>| source(service) == Some(FROM_POOL);
     let (own, shared): (Vec<_>, Vec<_>) = managed.iter().partition(is_from_pool);
     let mut plan = Plan::default();
-    let assigned = pool::assign(pool, cache, &own).into_iter().chain(nodes::assign(cache, &shared));
+    let assigned =
+        pool::assign(pool, gateways, cache, &own).into_iter().chain(nodes::assign(cache, &shared));
     let uncontested = assigned.filter(|(service, _)| rivals.interference(service).is_none());
     let actions = uncontested.filter_map(|(service, outcome)| {
         let addresses = outcome.addresses();

@@ -72,6 +72,8 @@ pub struct Options {
     /// Addresses for Services of type LoadBalancer. If empty, the Services use the nodes'
     /// addresses.
     pub load_balancer_pool: Vec<AddressRange>,
+    /// The gateways of this machine, which no Service gets from the pool.
+    pub gateways: Vec<IpAddr>,
     /// The address of the API that moves between the servers.
     pub virtual_api_address: Option<std::net::SocketAddr>,
     /// The cluster's current keys and certificates.
@@ -146,6 +148,7 @@ impl Default for Options {
             replicated_volumes_gate: VersionGate::new(|| false),
             generation: 0,
             load_balancer_pool: Vec::new(),
+            gateways: Vec::new(),
             virtual_api_address: None,
             keys: watch::channel(ClusterKeys::default()).1,
             signing_duration: LEAF_LIFETIME,

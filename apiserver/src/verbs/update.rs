@@ -9,7 +9,7 @@ use kontiki_resources::{schema, strategy::Context};
 
 use super::{
     allocation::Allocation,
-    create, field_manager, metadata, request_body,
+    create, field_manager, marks, metadata, request_body,
     stored::{self, ATTEMPTS_MAX, Change, StoredObject, TryUpdate},
     write_request::WriteRequest,
 };
@@ -183,6 +183,11 @@ async fn prepare(
         },
     );
     metadata::keep_system_fields(&mut new, old, target.resource)?;
+    if !writer.is_component
+        && let Some(warning) = marks::keep(&mut new, old)
+    {
+        writer.annotations.warn(warning);
+    }
     metadata::dedup_owner_references_and_warn(&mut new, &writer.annotations, false);
     let (resource, name) = (target.resource, subresource.name());
     let managed = if resource.converted.is_some() {

@@ -32,6 +32,7 @@ enum Holder {
     Service(Key),
     Node(String),
     Server,
+    Gateway,
 }
 
 impl fmt::Display for Holder {
@@ -40,6 +41,7 @@ impl fmt::Display for Holder {
             Holder::Service(key) => write!(f, "Service {key}"),
             Holder::Node(name) => write!(f, "node {name}"),
             Holder::Server => f.write_str("an API server"),
+            Holder::Gateway => f.write_str("the servers' gateway"),
         }
     }
 }
@@ -55,13 +57,16 @@ struct Pool<'a> {
 /// What each Service gets, in order.
 pub(super) fn assign<'a>(
     ranges: &[AddressRange],
+    gateways: &[IpAddr],
     cache: &ClusterCache,
     services: &[&'a Arc<Service>],
 ) -> Vec<(&'a Service, Outcome)> {
     if services.is_empty() {
         return Vec::new();
     }
-    let mut pool = Pool { ranges, holders: foreign(cache), users: BTreeMap::new() };
+    let mut holders = foreign(cache);
+    holders.extend(gateways.iter().map(|gateway| (*gateway, Holder::Gateway)));
+    let mut pool = Pool { ranges, holders, users: BTreeMap::new() };
     for service in services {
         for address in current(service).filter(|address| pool.has(*address)).collect::<Vec<_>>() {
             if pool.obstacle(service, address).is_none() {

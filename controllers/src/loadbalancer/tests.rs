@@ -138,6 +138,35 @@ fn deleted_service_is_released() {
 }
 
 #[test]
+fn a_service_with_an_address_of_the_pool_is_taken_back() {
+    let pool = ["10.99.0.200-10.99.0.201"];
+    for is_deleted in [false, true] {
+        let web = balancer("web", "ports=http:80", "");
+        let mut fake = check(&pool, &[node("a", 1, ""), web], &expect!["web 10.99.0.200"]);
+        let marked = fake.get(Kind::Service, &key("web")).unwrap().clone();
+        let mut service = marked.clone();
+        service["metadata"].as_object_mut().unwrap().remove("annotations");
+        if is_deleted {
+            service["metadata"]["deletionTimestamp"] = testing::age(1);
+        }
+        fake.put(Kind::Service, service);
+        settle(&controller(&pool), &mut fake);
+        let found = fake.get(Kind::Service, &key("web"));
+        let annotations = found.map(|service| &service["metadata"]["annotations"]);
+        assert_eq!(annotations, (!is_deleted).then_some(&marked["metadata"]["annotations"]));
+    }
+}
+
+#[test]
+fn no_service_gets_the_gateway() {
+    let mut controller = controller(&["10.99.0.0/24"]);
+    controller.gateways = vec!["10.99.0.1".parse().unwrap()];
+    let mut fake = Fake::new(&[node("a", 2, ""), balancer("web", "ports=http:80", "")].join("\n"));
+    settle(&controller, &mut fake);
+    assert_eq!(status(&fake), "web 10.99.0.3");
+}
+
+#[test]
 fn nodes_addresses_serve_without_a_pool() {
     let outside = r#", {"type": "ExternalIP", "address": "192.0.2.7"}"#;
     let excluded = node("c", 3, "")
