@@ -41,6 +41,7 @@ pub(crate) async fn run(config: Common) -> Result<()> {
     let Member { identity, client, credentials, servers: followed } = member;
     kontiki_membership::agent::metrics::register(credentials.clone());
     preflight::check_network(&config, identity.cluster.pod_network)?;
+    preflight::ranges::check_agent(&config, &identity.cluster)?;
     let departure = Departure::default();
     let report_servers = reports::Servers {
         channels: Default::default(),

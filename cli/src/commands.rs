@@ -171,6 +171,8 @@ fn dispatch(verb: Verb) -> Result<ExitCode> {
     // systemd's timeout is already running, and unpacking the bundled programs may outlast it.
     if matches!(verb, Verb::Server(_) | Verb::Agent(_)) {
         systemd_watchdog::start()?;
+        // Containers inherit the mask, and their users must be able to read what a node prepares.
+        rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     }
     let done = |result: Result<()>| result.map(|()| ExitCode::SUCCESS);
     match verb {

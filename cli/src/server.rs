@@ -66,6 +66,7 @@ pub(crate) async fn run(config: Server, flags: ShownFlags) -> Result<()> {
         preflight::check_server(&config)
             .context("a server also runs a worker, unless it is started with --no-agent")?;
     }
+    preflight::ranges::check_server(&config)?;
     let tasks = Tasks::new();
     let mut signals = Signals::listen()?;
     let directory = DataDirectory::open_without_mount_check(&config.common.data_dir)?;

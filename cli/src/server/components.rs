@@ -11,6 +11,7 @@ use kontiki_client::{Client, Renewals};
 use kontiki_config::{Component, Server};
 use kontiki_controllers::{EarlyEviction, VersionGate};
 use kontiki_heartbeat_server::Liveness;
+use kontiki_host::preflight::ranges::Uplink;
 use kontiki_import::server::held_fence;
 use kontiki_membership::server::{bootstrap::Prepared, rotation::ServerKeys};
 use kontiki_raft::{Store, mutations::Mutation};
@@ -60,7 +61,8 @@ pub(super) fn start(
         kontiki_gateway_controller::Service::new(options, manager.clone(), fence.clone());
     tasks.spawn_infallible(GATEWAYS, gateways.run(tasks.clone()));
     let has_controllers = !config.disabled.contains(&Component::Controllers);
-    let options = controller_options(config, prepared);
+    let gateways = Uplink::read()?.gateways;
+    let options = kontiki_controllers::Options { gateways, ..controller_options(config, prepared) };
     liveness.set_judges_nodes(has_controllers && options.enables("node-lifecycle-controller"));
     if has_controllers {
         let service = kontiki_controllers::Service::new(

@@ -5,6 +5,7 @@
 
 pub(crate) mod cgroups;
 pub(crate) mod kernel;
+pub mod ranges;
 
 use std::path::Path;
 
@@ -21,6 +22,9 @@ const PROGRAMS: &[(&str, &str)] = &[("nft", "nftables")];
 /// Programs that the worker's own containerd needs.
 const RUNTIME_PROGRAMS: &[(&str, &str)] = &[("containerd", "containerd"), ("runc", "runc")];
 
+const HOSTS: &str = "/etc/hosts";
+const LOCAL_HOSTS: &str = "127.0.0.1 localhost\n::1 localhost\n";
+
 /// Something that the host lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem {
@@ -36,13 +40,17 @@ pub fn check(config: &Common) -> Result<()> {
     check_programs(config)?;
     let mut problems = cgroups::problems(config);
     problems.extend(Kernel::read().for_images(config));
+    if !Path::new(HOSTS).exists() {
+        // If this fails, the next line reports the missing file.
+        let _ = kontiki_base::fs::write_atomic(Path::new(HOSTS), LOCAL_HOSTS, 0o644);
+    }
     problems.extend(hosts_file());
     decide(&problems, &config.data_dir)
 }
 
 /// Checks the hosts file, which containerd copies into each sandbox.
 pub(crate) fn hosts_file() -> Option<Problem> {
-    (!Path::new("/etc/hosts").exists()).then(|| Problem {
+    (!Path::new(HOSTS).exists()).then(|| Problem {
         message: "/etc/hosts is missing".to_owned(),
         remedy: "run `echo 127.0.0.1 localhost > /etc/hosts`".to_owned(),
         is_fatal: true,

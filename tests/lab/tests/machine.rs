@@ -52,10 +52,7 @@ impl<'a> Machine<'a> {
         host.run(&["mkdir", "-p", &target("/var/lib/kontiki")])?;
         let data = "/var/lib/kontiki";
         host.run(&["mount", "--bind", data, &target(data)])?;
-        let machine = Machine { host, root };
-        // This file normally comes from Debian's installer, and no package contains it.
-        machine.shell("echo 127.0.0.1 localhost > /etc/hosts")?;
-        Ok(machine)
+        Ok(Machine { host, root })
     }
 
     pub(crate) fn command(&self, words: &[&str]) -> Command {

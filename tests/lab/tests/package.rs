@@ -37,9 +37,7 @@ async fn an_installed_package_runs_a_cluster_and_is_purged() {
     machine.run(&[&install[..], &["/var/lib/kontiki/kontiki.deb"]].concat()).unwrap();
 
     machine.write_lab_settings().unwrap();
-    let without_hosts = "mv /etc/hosts /; ! timeout 60 kontiki server 2>&1; mv /hosts /etc";
-    let refusal = machine.shell(without_hosts).unwrap();
-    assert!(refusal.contains("/etc/hosts is missing; run"), "{refusal}");
+    machine.shell("rm -f /etc/hosts /etc/protocols").unwrap();
     let unit = machine.run(&["cat", "/usr/lib/systemd/system/kontiki.service"]).unwrap();
     let server = machine.host.spawn("kontiki", &mut machine.command(&exec_start(&unit))).unwrap();
 
