@@ -83,7 +83,7 @@ impl Move {
             );
         } else if self.node.as_deref() != Some(node) {
             let error = stored::<Activity>(&volume, PROGRESS).and_then(|activity| activity.error);
-            let reason = render::printable(error.as_deref().unwrap_or("the move was cancelled"));
+            let reason = error.as_deref().unwrap_or("the move was cancelled");
             bail!("claim {key} stays on node {node}: {reason}");
         }
         session.output.line(&format!("claim {key} is on node {node}"))

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kontiki_base::{CancellationToken, tasks::TaskKind};
 use kontiki_client::{Client, ObjectKey, Patch};
-use kontiki_command::{output::Output, render::printable};
+use kontiki_command::output::Output;
 use kontiki_json::json;
 use kontiki_transfer::{
     Progress,
@@ -183,7 +183,7 @@ fn describe(subject: &str, activity: &Activity) -> Result<String> {
 
 /// Formats the progress as a line that is safe to print on a terminal.
 pub fn line(state: &Activity) -> String {
-    printable(&state.to_string())
+    state.to_string()
 }
 
 #[cfg(test)]

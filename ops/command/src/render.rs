@@ -38,13 +38,46 @@ pub fn some_of<T: AsRef<str>>(names: &[T]) -> String {
     }
 }
 
-/// Replaces control characters other than newline and tab, so that text from the cluster cannot
-/// inject terminal escape sequences.
+/// Escapes control characters other than newline and tab. The escapes are those of JSON, so that a
+/// JSON text keeps its meaning.
 pub fn printable(text: &str) -> String {
-    let is_kept = |letter: char| !letter.is_control() || matches!(letter, '\n' | '\t');
-    text.chars().map(|letter| if is_kept(letter) { letter } else { '\u{fffd}' }).collect()
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter {
+            '\n' | '\t' => escaped.push(letter),
+            '\r' => escaped.push_str("\\r"),
+            _ if letter.is_control() => escaped.push_str(&format!("\\u{:04x}", u32::from(letter))),
+            _ => escaped.push(letter),
+        }
+    }
+    escaped
 }
 
 pub fn age(since: Timestamp, now: Timestamp) -> String {
     kontiki_api::age::human_duration(now.as_second() - since.as_second())
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_json::json;
+
+    use super::*;
+
+    #[test]
+    fn control_characters_are_escaped() {
+        assert_eq!(printable("é\x1b[2J\u{9b}\x7f\r\n\t"), "é\\u001b[2J\\u009b\\u007f\\r\n\t");
+    }
+
+    #[test]
+    fn json_and_yaml_keep_their_meaning() {
+        for letter in ('\0'..'\u{a0}').filter(|letter| letter.is_control()) {
+            let key = format!("a{letter}");
+            let lines = format!("one{letter}\ntwo{letter}\n");
+            let value = json!({key: [format!("a{letter}b"), lines]});
+            let from_json = serde_json::from_str::<Value>(&printable(&format!("{value:#}")));
+            assert_eq!(from_json.unwrap(), value);
+            let from_yaml = serde_saphyr::from_str::<Value>(&printable(&yaml(&value).unwrap()));
+            assert_eq!(from_yaml.unwrap(), value);
+        }
+    }
 }

@@ -4,6 +4,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
+use futures::TryStreamExt;
+use http_body_util::BodyExt;
 use kontiki_client::client::escape;
 use kontiki_command::{
     error_line,
@@ -96,8 +98,10 @@ impl Format {
 pub async fn run(arguments: Arguments) -> Result<ExitCode> {
     let session = arguments.connection.open()?;
     if let Some(path) = &arguments.raw {
-        let answer = session.client.call(http::Method::GET, path, None).await?;
-        session.output.data(&String::from_utf8_lossy(&answer.body))?;
+        let mut body = session.open(path, Accept::Any).await?.into_data_stream();
+        while let Some(bytes) = body.try_next().await.context("the response was interrupted")? {
+            session.output.raw(&bytes)?;
+        }
         return Ok(ExitCode::SUCCESS);
     }
     let targets = targets(&session.catalogue().await?, &arguments.what)?;

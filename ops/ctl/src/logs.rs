@@ -135,13 +135,9 @@ async fn print(session: &Session, arguments: &Arguments, pod: &str) -> Result<()
     let uri =
         format!("/api/v1/namespaces/{namespace}/pods/{}/log?{}", segment(pod), arguments.query());
     let mut lines = session.lines(&uri, Accept::Json).await?;
+    let prefix = if arguments.prefix { format!("[pod/{pod}] ") } else { String::new() };
     while let Some(line) = lines.next().await? {
-        let line = String::from_utf8_lossy(&line);
-        if arguments.prefix {
-            session.output.line(&format!("[pod/{pod}] {line}"))?;
-        } else {
-            session.output.line(&line)?;
-        }
+        session.output.raw(&[prefix.as_bytes(), &line, b"\n"].concat())?;
     }
     Ok(())
 }

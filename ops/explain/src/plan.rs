@@ -18,7 +18,6 @@ use clap::{Args, ValueEnum};
 use kontiki_command::{
     block_on, error_line,
     output::{Closed, Output},
-    render::printable,
     session::{ConnectionArguments, read_manifests},
 };
 
@@ -74,7 +73,7 @@ async fn plan(arguments: Arguments) -> Result<ExitCode> {
             let plan = kontiki_json::json!({"objects": entries, "errors": errors});
             session.output.line(&format!("{plan:#}"))?;
         }
-        None => session.output.data(&printable(&report::render(&entries, errors.len())))?,
+        None => session.output.data(&report::render(&entries, errors.len()))?,
     }
     errors.iter().for_each(|error| session.output.note(error));
     let changes = entries.iter().any(|entry| entry.action != Action::Unchanged);

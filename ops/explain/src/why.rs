@@ -29,7 +29,6 @@ use kontiki_api::meta;
 use kontiki_command::{
     block_on,
     object::text,
-    render::printable,
     session::{Accept, ConnectionArguments, Session, Target, targets},
 };
 use kontiki_json::Value;
@@ -87,7 +86,7 @@ async fn why(arguments: Arguments) -> Result<()> {
     };
     match arguments.output {
         Some(Format::Json) => session.output.line(&format!("{json:#}")),
-        None => session.output.data(&printable(&text)),
+        None => session.output.data(&text),
     }
 }
 

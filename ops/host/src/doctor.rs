@@ -20,9 +20,7 @@ use std::{path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 use anyhow::{Result, anyhow};
 use clap::{Args, ValueEnum};
 use futures::future::join_all;
-use kontiki_command::{
-    block_on, output::Output, parse_duration, render::printable, session::ConnectionArguments,
-};
+use kontiki_command::{block_on, output::Output, parse_duration, session::ConnectionArguments};
 
 use self::{
     installation::{Installation, Role},
@@ -78,7 +76,7 @@ pub fn run(arguments: Arguments) -> Result<ExitCode> {
     let report = block_on(async { Ok(subject.find(timeout).await.examine(only, timeout).await) })?;
     match output {
         Some(Format::Json) => Output.line(&format!("{:#}", kontiki_json::to_value(&report)?))?,
-        None => Output.data(&printable(&report.render(verbose)))?,
+        None => Output.data(&report.render(verbose))?,
     }
     Ok(if report.has_errors() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

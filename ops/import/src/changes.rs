@@ -7,7 +7,6 @@ use anyhow::{Context, Result};
 use kontiki_api::{import, meta};
 use kontiki_base::digest::sha256_hex;
 use kontiki_client::Client;
-use kontiki_command::render::printable;
 use kontiki_import_plan::Imported;
 use kontiki_json::{Value, json};
 
@@ -68,7 +67,7 @@ impl Digests {
             return Ok("Going back loses no change of an object.\n".to_owned());
         }
         let lines: String = lines.iter().map(|line| format!("  {line}\n")).collect();
-        Ok(printable(&format!("Going back loses these changes of objects:\n{lines}")))
+        Ok(format!("Going back loses these changes of objects:\n{lines}"))
     }
 
     fn differences(&self, now: &Digests) -> Vec<String> {

@@ -8,7 +8,7 @@ use clap::Args;
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
 use kontiki_api::import::TAKEOVER_PATH;
-use kontiki_command::{output::Output, render::printable};
+use kontiki_command::output::Output;
 use kontiki_host::preflight;
 use kontiki_import_plan::{Settings, accept};
 use kontiki_kubeconfig::{API_PORT, with_port};
@@ -266,7 +266,7 @@ async fn copy_images(old: &Installation, data_dir: &Path, accepted: &[String]) -
     runtime::revive(old).await?;
     let left_out = images::save(old, data_dir).await?;
     if !left_out.is_empty() {
-        let names = printable(&left_out.join(", "));
+        let names = left_out.join(", ");
         ensure!(
             accepted.iter().any(|name| name == accept::IMAGES),
             "these images of this node's pods cannot be copied: {names}. If they can be pulled, \

@@ -13,7 +13,7 @@ use k8s_openapi::api::{
 };
 use kontiki_api::Object;
 use kontiki_client::{Client, ListOptions, ObjectKey};
-use kontiki_command::{output::Output, render::printable};
+use kontiki_command::output::Output;
 
 use crate::{pause, server::takeover::LEASES, steps};
 
@@ -55,7 +55,7 @@ pub(crate) async fn wait(client: &Client) -> Result<()> {
         Ok(())
     });
     if let Err(error) = recovered.await {
-        Output.note(&printable(&format!("Warning: {error:#}.")));
+        Output.note(&format!("Warning: {error:#}."));
     }
     Ok(())
 }

@@ -13,10 +13,7 @@ use kontiki_api::{
     import::{RECORD_NAME, RECORD_NAMESPACE},
 };
 use kontiki_client::{Client, ListOptions, ObjectKey};
-use kontiki_command::{
-    render::printable,
-    session::{ConnectionArguments, Session},
-};
+use kontiki_command::session::{ConnectionArguments, Session};
 use kontiki_transfer::state::{ADOPTED_FROM, Activity, Folder, PROGRESS, size_text};
 use tokio::{sync::watch, time::timeout};
 
@@ -198,7 +195,7 @@ async fn give_back(client: &Client, name: &str) -> Result<bool> {
 fn report(session: &Session, claim: &ObjectKey, volume: &PersistentVolume) -> Result<()> {
     let Some(node) = data_node(volume) else {
         let error = stored::<Activity>(volume, PROGRESS).and_then(|activity| activity.error);
-        let reason = printable(error.as_deref().unwrap_or("the adoption was cancelled"));
+        let reason = error.as_deref().unwrap_or("the adoption was cancelled");
         bail!("claim {claim} keeps its folder: {reason}");
     };
     let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
@@ -209,9 +206,9 @@ fn report(session: &Session, claim: &ObjectKey, volume: &PersistentVolume) -> Re
     let Some(adoption) = stored::<Adoption>(volume, ADOPTED_FROM) else { return Ok(()) };
     let Folder { node, path, .. } = adoption.folder;
     let amount = adoption.copied_bytes.map_or("the files".to_owned(), size_text);
-    session.output.line(&printable(&format!(
+    session.output.line(&format!(
         "copied {amount} from {path} on node {node}; delete that folder once you have checked the data"
-    )))?;
+    ))?;
     session.output.line("Back up the cluster now: older backups and exports name the old folder.")
 }
 

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use kontiki_api::{Object, PodReferences, replicated_volumes::room};
 use kontiki_client::{Client, DeleteOptions, ObjectKey, Patch};
-use kontiki_command::{render::printable, session::Session};
+use kontiki_command::session::Session;
 use kontiki_json::json;
 use kontiki_replication::{Copies, Move, Risk, Side};
 use tokio::time::{Instant, sleep};
@@ -107,7 +107,7 @@ fn lack(volume: &PersistentVolume, copies: &Copies<'_>, target: &str) -> Option<
 
 fn check_request(volume: &PersistentVolume, own: &Move) -> Result<()> {
     match Move::read(volume) {
-        Some(Move::Failed(reason)) => bail!("the volume cannot move: {}", printable(&reason)),
+        Some(Move::Failed(reason)) => bail!("the volume cannot move: {reason}"),
         Some(found) if found == *own => Ok(()),
         _ => bail!("the move was cancelled"),
     }

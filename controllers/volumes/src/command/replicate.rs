@@ -7,7 +7,7 @@ use clap::Args;
 use k8s_openapi::api::core::v1::{Event, PersistentVolume};
 use kontiki_api::{Object, local_volumes::READY_ANNOTATION, replicated_volumes::REPLICATE};
 use kontiki_client::{Client, ListOptions, ObjectKey, Patch};
-use kontiki_command::{render, session::ConnectionArguments};
+use kontiki_command::session::ConnectionArguments;
 use kontiki_json::{Value, json};
 use kontiki_replication::{Copies, StoredRecord};
 use kontiki_transfer::state::{MOVE, SOURCE};
@@ -99,7 +99,7 @@ async fn convert(client: &Client, volume: &PersistentVolume) -> Result<Persisten
         newest.filter(|event| Some(event) != former.as_ref()).and_then(|event| event.message);
     let reason =
         reason.as_deref().unwrap_or("the leader has not answered; it may be of an older release");
-    bail!("volume {} stays local: {}", volume.name(), render::printable(reason))
+    bail!("volume {} stays local: {reason}", volume.name())
 }
 
 async fn newest_refusal(client: &Client, volume: &PersistentVolume) -> Result<Option<Event>> {

@@ -1,9 +1,11 @@
 //! Tables of the server with kubectl's alignment.
 
-use std::fmt::Write;
+use std::iter::repeat_n;
 
 use kontiki_json::{CompactString, Value};
 use serde::Deserialize;
+
+use super::printable;
 
 /// Space between columns.
 const GAP: usize = 3;
@@ -106,18 +108,24 @@ fn labels(metadata: &Value) -> String {
     })
 }
 
-/// Aligns lines of cells; the last column is not padded.
+/// Aligns lines of cells; the last column is not padded. A cell cannot begin a line of its own.
 pub fn columns(lines: &[Vec<String>]) -> String {
+    let one_line = |cell: &String| {
+        printable(cell.trim_end_matches('\n')).replace('\n', "\\n").replace('\t', " ")
+    };
+    let lines: Vec<Vec<String>> =
+        lines.iter().map(|line| line.iter().map(one_line).collect()).collect();
     let count = lines.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
         lines.iter().filter_map(|line| line.get(column)).map(|c| c.chars().count()).max()
     };
     let widths: Vec<usize> = (0..count).map(|column| width(column).unwrap_or(0)).collect();
     let mut text = String::new();
-    for line in lines {
+    for line in &lines {
         for (column, cell) in line.iter().enumerate() {
-            let padding = if column + 1 == line.len() { 0 } else { widths[column] + GAP };
-            let _ = write!(text, "{cell:<padding$}");
+            text.push_str(cell);
+            // A width in a format may not exceed 65,535, but a cell can.
+            text.extend(repeat_n(' ', widths[column] + GAP - cell.chars().count()));
         }
         text.truncate(text.trim_end_matches(' ').len());
         text.push('\n');
@@ -156,6 +164,15 @@ mod tests {
             TableOptions::default(),
             "NAME    READY   RESTARTS\nweb-a   1/1     0\nb       0/1     12\n",
         );
+    }
+
+    #[test]
+    fn a_cell_stays_in_its_row_and_column() {
+        let row = |first: &str, second: &str| vec![first.to_owned(), second.to_owned()];
+        let lines = [row("a\nb\n", "c\td"), row("\x1b", "e")];
+        assert_eq!(columns(&lines), "a\\nb     c d\n\\u001b   e\n");
+        let long = "a".repeat(70_000);
+        assert_eq!(columns(&[row(&long, "b")]), format!("{long}   b\n"));
     }
 
     #[test]

@@ -43,7 +43,7 @@ fn render(value: &Value, indent: usize, free: bool) -> String {
             }
         }
         scalar => {
-            let _ = writeln!(text, "{:indent$}{}", "", plain(scalar));
+            let _ = writeln!(text, "{:indent$}{}", "", plain(scalar, indent));
         }
     }
     text
@@ -56,7 +56,7 @@ fn field(text: &mut String, name: &str, value: &Value, indent: usize, free: bool
             text.push_str(&render(value, indent + 2, free));
         }
         scalar => {
-            let _ = writeln!(text, "{:indent$}{name}: {}", "", plain(scalar));
+            let _ = writeln!(text, "{:indent$}{name}: {}", "", plain(scalar, indent));
         }
     }
 }
@@ -71,8 +71,10 @@ fn is_empty(value: &Value) -> bool {
     }
 }
 
-fn plain(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+/// Further lines of a text are indented, so that they cannot pass for fields or events.
+fn plain(value: &Value, indent: usize) -> String {
+    let Some(text) = value.as_str() else { return value.to_string() };
+    text.lines().collect::<Vec<_>>().join(&format!("\n{:indent$}  ", ""))
 }
 
 /// `restartPolicy` becomes `Restart Policy`; keys that are no field names stay as they are.

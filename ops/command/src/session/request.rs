@@ -17,6 +17,8 @@ pub enum Accept {
     Json,
     /// The server's table, where it has one.
     Table,
+    /// Whatever the path has.
+    Any,
 }
 
 impl Accept {
@@ -24,6 +26,7 @@ impl Accept {
         match self {
             Accept::Json => "application/json",
             Accept::Table => "application/json;as=Table;v=v1;g=meta.k8s.io,application/json",
+            Accept::Any => "application/json, */*",
         }
     }
 }
@@ -75,7 +78,8 @@ impl Session {
         self.exchange(uri, request).await
     }
 
-    async fn open(&self, uri: &str, accept: Accept) -> Result<Body, Error> {
+    /// Returns the body of a response as a stream.
+    pub async fn open(&self, uri: &str, accept: Accept) -> Result<Body, Error> {
         let request = Request::get(uri)
             .header(header::ACCEPT, accept.header())
             .body(Body::empty())

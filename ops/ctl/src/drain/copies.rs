@@ -8,7 +8,7 @@ use kontiki_api::{
     taints,
 };
 use kontiki_client::ListOptions;
-use kontiki_command::{render::printable, session::Session};
+use kontiki_command::session::Session;
 use kontiki_replication::{Copies, Request};
 use tokio::time::sleep;
 
@@ -67,7 +67,7 @@ pub(super) async fn find_obstacle(
         if let Some(problem) = find_problem(session, volume, node).await? {
             let name = volume.name();
             let obstacle = format!("volume {name}: {problem}; --disable-eviction does not wait");
-            return Ok(Some(printable(&obstacle)));
+            return Ok(Some(obstacle));
         }
     }
     Ok(None)

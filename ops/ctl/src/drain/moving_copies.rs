@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use kontiki_api::{Object, k8s_openapi::api::core::v1::PersistentVolume};
 use kontiki_client::{ObjectKey, Patch};
-use kontiki_command::{render::printable, session::Session};
+use kontiki_command::session::Session;
 use kontiki_json::json;
 use kontiki_replication::{Copies, Move, Side};
 use tokio::time::sleep;
@@ -48,7 +48,7 @@ async fn follow(
         let Some(awaited) = awaited(&volume, node)? else {
             return session.output.line(&format!("volume {name} has no copy on {node} any more"));
         };
-        let awaited = printable(&format!("volume {name}: {awaited}"));
+        let awaited = format!("volume {name}: {awaited}");
         if obstacle.as_ref() != Some(&awaited) {
             session.output.note(&format!("waiting for {awaited}"));
             *obstacle = Some(awaited);
@@ -64,7 +64,7 @@ fn awaited(volume: &PersistentVolume, node: &str) -> Result<Option<String>> {
             return Ok(problem
                 .or_else(|| Some(format!("its copy leaves {node} once no pod there uses it"))));
         }
-        Some(Move::Failed(reason)) => printable(&reason),
+        Some(Move::Failed(reason)) => reason,
         _ => "the move was cancelled".to_owned(),
     };
     bail!("volume {} keeps its copy on the cordoned node {node}: {reason}", volume.name())

@@ -11,7 +11,6 @@ use kontiki_api::{
 use kontiki_client::client::escape;
 use kontiki_command::{
     object::{items, text},
-    render::printable,
     session::{Accept, Session},
 };
 use kontiki_json::{Value, json};
@@ -93,7 +92,7 @@ pub(super) async fn move_all(
         request(session, name, node, force).await?;
         let Some(volume) = follow(session, name).await? else { continue };
         let error = activity(&volume).and_then(|activity| activity.error);
-        let reason = printable(error.as_deref().unwrap_or("the move was cancelled"));
+        let reason = error.as_deref().unwrap_or("the move was cancelled");
         ensure!(
             node_of(&volume) != node,
             "volume {name} stays on the cordoned node {node}: {reason}"
@@ -139,7 +138,7 @@ async fn follow(session: &Session, name: &str) -> Result<Option<Value>> {
             found => return Ok(found?),
         };
         if let Some(line) = line.filter(|line| *line != printed) {
-            session.output.note(&printable(&line));
+            session.output.note(&line);
             printed = line;
         }
         sleep(INTERVAL).await;

@@ -1,7 +1,7 @@
 //! What the user has to know about an import, and what they have to accept.
 
 use anyhow::{Result, ensure};
-use kontiki_command::render::{printable, some_of};
+use kontiki_command::render::some_of;
 
 /// The names for `--accept`.
 pub mod accept {
@@ -122,8 +122,7 @@ pub fn require_accepted(findings: &[Finding], accepted: &[String]) -> Result<()>
         );
     }
     if let Some(blocker) = findings.iter().find(|finding| finding.severity == Severity::Blocker) {
-        let line = format!("{} {}", blocker.text, blocker.remedy);
-        anyhow::bail!("the import is blocked: {}", printable(&line));
+        anyhow::bail!("the import is blocked: {} {}", blocker.text, blocker.remedy);
     }
     let needed = names_to_accept(findings);
     let missing: Vec<&str> =

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use futures::{StreamExt, stream::FuturesUnordered};
 use http::Method;
 use kontiki_client::{Client, Error, ListOptions};
-use kontiki_command::{object::text, render::printable};
+use kontiki_command::object::text;
 use kontiki_json::Value;
 
 use self::resources::Resource;
@@ -26,7 +26,7 @@ pub async fn read(client: &Client, progress: &mut dyn FnMut(&str, usize)) -> Res
     for Unread { resource, cause } in &snapshot.unread {
         match cause {
             Cause::Forbidden => bail!("may not list {resource}; use an administrator's kubeconfig"),
-            Cause::Failed(error) => bail!("cannot list {resource}: {}", printable(error)),
+            Cause::Failed(error) => bail!("cannot list {resource}: {error}"),
             // The plan reports this one, with its remedy.
             Cause::NotServed => {}
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kontiki_command::render::{count, printable};
+use kontiki_command::render::count;
 
 use crate::findings::{Finding, LeftOut, Severity, listed};
 
@@ -48,7 +48,7 @@ pub fn render(findings: &[Finding], left_out: &[LeftOut]) -> String {
 pub(crate) fn wrapped(prefix: &str, text: &str) -> String {
     let mut lines = prefix.to_owned();
     let mut length = 0;
-    for word in printable(text).split_whitespace() {
+    for word in text.split_whitespace() {
         let width = word.chars().count();
         if length > 0 && prefix.len() + length + 1 + width > WIDTH {
             lines.push('\n');
