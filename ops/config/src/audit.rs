@@ -19,10 +19,10 @@ settings! {
         audit_log_path: PathBuf, "FILE";
         /// Megabytes after which the audit log begins a new file
         audit_log_maxsize: u64, "MB", default "100";
-        /// Old files of the audit log to keep
-        audit_log_maxbackup: usize, "NUMBER", prose "all";
-        /// Days to keep old files of the audit log
-        audit_log_maxage: u32, "DAYS", prose "no limit";
+        /// Old files of the audit log to keep; 0 keeps all
+        audit_log_maxbackup: usize, "NUMBER", default "100";
+        /// Days to keep old files of the audit log; 0 is no limit
+        audit_log_maxage: u32, "DAYS", default "366";
         /// Kubeconfig of a webhook that gets audit events
         audit_webhook_config_file: PathBuf, "FILE";
         /// Whether requests wait for the audit webhook: batch, blocking, blocking-strict
@@ -70,10 +70,8 @@ impl Audit {
     ) -> Result<Audit> {
         let rotation = audit::Rotation {
             bytes_max: settings.audit_log_maxsize() << 20,
-            backups_max: settings.audit_log_maxbackup.unwrap_or(0),
-            age_max: Duration::from_secs(
-                u64::from(settings.audit_log_maxage.unwrap_or(0)) * 86_400,
-            ),
+            backups_max: settings.audit_log_maxbackup(),
+            age_max: Duration::from_secs(u64::from(settings.audit_log_maxage()) * 86_400),
         };
         let webhook = settings.webhook()?;
         let has_backend = settings.audit_log_path.is_some() || webhook.is_some();
@@ -193,6 +191,18 @@ mod tests {
     fn parse(keys: &str) -> Result<webhook::Settings> {
         let yaml: String = keys.split(", ").map(|key| format!("audit-webhook-{key}\n")).collect();
         Ok(serde_saphyr::from_str::<AuditSettings>(&yaml)?.webhook()?.unwrap().1)
+    }
+
+    #[test]
+    fn old_files_are_limited_as_in_kube_apiserver_unless_a_limit_is_zero() {
+        for (yaml, files, days) in
+            [("{}", 100, 366), ("audit-log-maxbackup: 0", 0, 366), ("audit-log-maxage: 0", 100, 0)]
+        {
+            let settings = serde_saphyr::from_str(yaml).unwrap();
+            let rotation = Audit::from_settings(&settings, None).unwrap().rotation;
+            assert_eq!(rotation.backups_max, files, "{yaml}");
+            assert_eq!(rotation.age_max, Duration::from_hours(24 * days), "{yaml}");
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use jiff::{Timestamp, civil::DateTime};
+use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
 use parking_lot::Mutex;
 
 /// When files are rotated and removed.
@@ -94,18 +94,20 @@ impl File {
             let name = entry.file_name().to_string_lossy().into_owned();
             let between = name.strip_prefix(&format!("{stem}-"));
             let time = between.and_then(|rest| rest.strip_suffix(&extension));
-            if time.is_some_and(is_time_of_rotation) && entry.file_type()?.is_file() {
-                backups.push((name, entry.path(), entry.metadata()?.modified()?));
+            if let Some(time) = time.and_then(time_of_rotation)
+                && entry.file_type()?.is_file()
+            {
+                backups.push((time, entry.path()));
             }
         }
-        // The names contain the time: newest first.
-        backups.sort_by(|a, b| b.0.cmp(&a.0));
+        // As in kube-apiserver, the time in the name counts, which a copy of the file keeps.
+        backups.sort();
         let oldest = (!self.rotation.age_max.is_zero())
-            .then(|| std::time::SystemTime::from(now).checked_sub(self.rotation.age_max))
+            .then(|| now.checked_sub(self.rotation.age_max).ok())
             .flatten();
-        for (at, (_, path, modified)) in backups.iter().enumerate() {
+        for (at, (time, path)) in backups.iter().rev().enumerate() {
             let is_excess = self.rotation.backups_max > 0 && at >= self.rotation.backups_max;
-            if is_excess || oldest.is_some_and(|oldest| *modified < oldest) {
+            if is_excess || oldest.is_some_and(|oldest| *time < oldest) {
                 fs::remove_file(path)?;
             }
         }
@@ -113,11 +115,11 @@ impl File {
     }
 }
 
-/// Returns whether `text` is a timestamp as log rotation writes it. Files without such a timestamp
-/// do not belong to the server.
-fn is_time_of_rotation(text: &str) -> bool {
-    DateTime::strptime(TIME_FORMAT, text)
-        .is_ok_and(|time| time.strftime(TIME_FORMAT).to_string() == text)
+/// Parses a timestamp exactly as log rotation writes it. Files without such a timestamp do not
+/// belong to the server.
+fn time_of_rotation(text: &str) -> Option<Timestamp> {
+    let time = TimeZone::UTC.to_timestamp(DateTime::strptime(TIME_FORMAT, text).ok()?).ok()?;
+    (time.strftime(TIME_FORMAT).to_string() == text).then_some(time)
 }
 
 impl Open {
@@ -160,6 +162,22 @@ mod tests {
             ]
         );
         assert_eq!(fs::read_to_string(path).unwrap(), "line 4\n");
+    }
+
+    #[test]
+    fn the_age_of_a_file_is_that_of_its_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let [expired, kept] = ["13T07", "13T09"].map(|time| {
+            let path = directory.path().join(format!("audit-2027-01-{time}-00-00.000000.log"));
+            fs::write(&path, "").unwrap();
+            path
+        });
+        let rotation = Rotation { bytes_max: 1, backups_max: 0, age_max: Duration::from_hours(48) };
+        let file = File::open(directory.path().join("audit.log"), rotation).unwrap();
+        for line in ["line 1", "line 2"] {
+            file.write_line(line, "2027-01-15T08:00:00Z".parse().unwrap()).unwrap();
+        }
+        assert!(!expired.exists() && kept.exists());
     }
 
     #[test]
