@@ -20,6 +20,7 @@ use kontiki_api::{
 };
 use kontiki_client::Interner;
 use kontiki_json::{Value, json};
+use kontiki_replacement::local_data;
 pub use kontiki_replacement::{ReplacementCause, ReplacementReason};
 
 pub use self::relocation::NodeConstraints;
@@ -49,14 +50,15 @@ pub struct CachedPod {
     pub replacement_cause: Option<Box<ReplacementCause>>,
     /// The lost node whose evicted pod this pod has replaced.
     pub displaced_from: Option<String>,
-    /// Whether a displaced pod has an `emptyDir`. The volumes of other pods are not searched for one.
-    pub is_displaced_with_empty_dir: bool,
     pub declines_early_eviction: bool,
     pub declines_spreading: bool,
     pub priority: i32,
     pub never_preempts: bool,
     pub requests_fencing: bool,
+    pub has_empty_dir: bool,
+    pub has_empty_dir_on_disk: bool,
     pub has_host_path: bool,
+    pub writes_host_path: bool,
     /// Whether a volume of the type `nfs`, `iscsi` or `csi` is written into the pod.
     pub has_network_volume: bool,
     pub node_constraints: Option<Box<NodeConstraints>>,
@@ -121,6 +123,12 @@ impl CachedPod {
         !self.claims.is_empty() || !self.resource_claims.is_empty() || self.has_network_volume
     }
 
+    /// Whether the pod outlasts the loss of its node for as long as in Kubernetes, because its
+    /// deletion would destroy data. A pod that asks for fencing has consented to that.
+    pub fn is_kept_for_its_data(&self) -> bool {
+        self.has_empty_dir_on_disk && !self.requests_fencing
+    }
+
     /// Fills in what `slim::Pod` leaves out of volumes.
     fn read_volumes(&mut self, pod: &Value) {
         let has_volume = |type_: &str| {
@@ -128,7 +136,9 @@ impl CachedPod {
             volumes.any(|volume| volume[type_].is_object())
         };
         self.ephemeral_volumes = ephemeral_volumes(pod);
-        self.is_displaced_with_empty_dir = self.displaced_from.is_some() && has_volume("emptyDir");
+        self.has_empty_dir = has_volume("emptyDir");
+        self.has_empty_dir_on_disk = local_data::has_empty_dir_on_disk(pod);
+        self.writes_host_path = self.has_host_path && local_data::writes_host_path(pod);
         self.has_network_volume = NETWORK_VOLUMES.into_iter().any(has_volume);
     }
 
@@ -175,13 +185,15 @@ impl From<&slim::Pod> for CachedPod {
                 .and_then(|all| ReplacementCause::parse(all.get(ReplacementCause::ANNOTATION)?))
                 .map(Box::new),
             displaced_from: annotations.and_then(|all| all.get(DISPLACED_FROM).cloned()),
-            is_displaced_with_empty_dir: false,
             declines_early_eviction: declines_early_eviction(&pod.metadata),
             declines_spreading: declines_spreading(&pod.metadata),
             priority: spec.priority.unwrap_or_default(),
             never_preempts: spec.preemption_policy.as_deref() == Some("Never"),
             requests_fencing: kontiki_api::fencing::is_requested(&pod.metadata),
             has_host_path: spec.volumes.iter().flatten().any(|volume| volume.host_path.is_some()),
+            writes_host_path: false,
+            has_empty_dir: false,
+            has_empty_dir_on_disk: false,
             has_network_volume: false,
             node_constraints: NodeConstraints::from_spec(spec),
             named_ports: named_ports(spec),
@@ -217,9 +229,11 @@ fn declines(metadata: &ObjectMeta, annotation: &str) -> bool {
     value.is_some_and(|value| value != "true")
 }
 
-fn may_have_network_volume(json: &[u8]) -> bool {
+/// Returns whether a pod may have a volume whose type `slim::Pod` does not know.
+fn may_have_other_volume(json: &[u8]) -> bool {
     let text = str::from_utf8(json).unwrap_or_default();
-    NETWORK_VOLUMES.into_iter().any(|type_| text.contains(&format!("\"{type_}\"")))
+    let mut types = NETWORK_VOLUMES.into_iter().chain(["emptyDir"]);
+    types.any(|type_| text.contains(&format!("\"{type_}\"")))
 }
 
 fn affinity_node(spec: &slim::PodSpec) -> Option<String> {
@@ -283,10 +297,10 @@ impl Object for CachedPod {
         let pod = slim::Pod::decode(json)?;
         let job = PodOfJob::new(&pod, || ContainerResults::decode(json))?;
         let mut pod = CachedPod { job, ..CachedPod::from(&pod) };
-        // Only these pods, which are rare, are decoded a second time.
+        // Only these pods are decoded a second time.
         if pod.claims.iter().any(|claim| claim.ephemeral)
-            || pod.displaced_from.is_some()
-            || may_have_network_volume(json)
+            || pod.has_host_path
+            || may_have_other_volume(json)
         {
             let value = Value::parse(json)
                 .map_err(|error| DecodeError { kind: Self::KIND, reason: error.to_string() })?;
@@ -383,6 +397,19 @@ mod tests {
             volume[type_] = json!({});
             let pod = json!({"metadata": {"name": "a"}, "spec": {"volumes": [volume]}});
             assert_eq!(CachedPod::decode(&pod.to_vec()).unwrap().has_claim(), expected, "{type_}");
+        }
+    }
+
+    #[test]
+    fn local_data_is_found_when_a_pod_is_decoded() {
+        let containers = json!([{"name": "c", "volumeMounts": [{"name": "a"}]}]);
+        for (type_, expected) in
+            [("emptyDir", (true, false)), ("hostPath", (false, true)), ("secret", (false, false))]
+        {
+            let spec = json!({"containers": containers, "volumes": [{"name": "a", type_: {}}]});
+            let pod = json!({"metadata": {"name": "a"}, "spec": spec});
+            let pod = CachedPod::decode(&pod.to_vec()).unwrap();
+            assert_eq!((pod.has_empty_dir_on_disk, pod.writes_host_path), expected, "{type_}");
         }
     }
 

@@ -51,6 +51,8 @@ pub(super) enum Decision {
     Now,
     /// A replacement may start now, but the pod itself stays for this time.
     ReplaceOnly(Duration),
+    /// A replacement may start now, but the pod keeps its data until its tolerations expire.
+    ReplaceAndKeep,
     In(Duration),
     /// The pod is not evicted early, for the given reason, so its tolerations apply.
     Never(&'static str),
@@ -108,6 +110,7 @@ pub(super) fn decide(
     match (due - now).max(young) {
         remaining if !remaining.is_zero() => Decision::In(remaining),
         _ if outage.may_be_shared && !options.ignores_mass_loss => Decision::In(RETRY),
+        _ if pod.is_kept_for_its_data() => Decision::ReplaceAndKeep,
         _ if now < deletable => Decision::ReplaceOnly(deletable - now),
         _ => Decision::Now,
     }
@@ -132,7 +135,7 @@ fn delay(
 
 /// Returns whether a pod is of a kind that leaves an unreachable machine early.
 pub(super) fn is_eligible(cache: &ClusterCache, pod: &CachedPod) -> bool {
-    overridden_toleration(cache, pod).is_ok()
+    overridden_toleration(cache, pod).is_ok() && !pod.is_kept_for_its_data()
 }
 
 /// Returns the toleration that early eviction cuts short, or the reason why it does not.
@@ -209,6 +212,8 @@ fn exemption(cache: &ClusterCache, pod: &CachedPod) -> Option<&'static str> {
         None
     } else if pod.has_claim() || strategy == Some("Recreate") {
         Some("its replacement could become a second writer")
+    } else if pod.writes_host_path {
+        Some("its replacement would start without the data in its hostPath")
     } else if has_controller(&pod.metadata, "StatefulSet") {
         Some("its StatefulSet would not replace it before its node confirms the deletion")
     } else if workload.is_some_and(|workload| has_controller(workload, "Deployment")) {

@@ -2,7 +2,8 @@
 //!
 //! The time of a toleration counts from the taint, or from the binding of the pod if that is later.
 //! So it does not start again after a change of the leader. Pods of an unreachable machine may be
-//! evicted [`early`], if they can run [`elsewhere`].
+//! evicted [`early`], if they can run [`elsewhere`]. A pod with an `emptyDir` on disk is only
+//! replaced early, and takes over again if its machine returns in time.
 
 mod elsewhere;
 mod room;
@@ -20,7 +21,7 @@ use crate::{
     action::{Action, Context, Count, EventNote, Plan, Target},
     cluster_cache::{CachedPod, Change, ClusterCache, Key, ReplacementCause, ReplacementReason},
     controller::{Controller, Keys},
-    pods,
+    nodes, pods,
     replicaset::surge::{self, Replicas},
 };
 
@@ -143,8 +144,13 @@ pub(super) fn plan(
         }
     };
     let Some(options) = early.filter(|_| taints::is_unreachable(node)) else {
-        if own_cause(pod).is_some() {
-            surge::withdraw(cache, pod, context.now, &mut plan);
+        match own_cause(pod) {
+            Some(cause) if is_still_covered(cache, pod, node, context.now) => {
+                plan.then(surge::request(pod, cause, context.now));
+                plan.recheck(surge::RECHECK);
+            }
+            Some(_) => surge::withdraw(cache, pod, context.now, &mut plan),
+            None => {}
         }
         return plan;
     };
@@ -153,6 +159,7 @@ pub(super) fn plan(
     match decision {
         Decision::Never(reason) => plan.because(reason),
         Decision::In(remaining) | Decision::ReplaceOnly(remaining) => plan.recheck(remaining),
+        Decision::ReplaceAndKeep => plan.because("its deletion would destroy its emptyDir"),
         Decision::Now => plan.recheck(surge::RECHECK),
     }
     // A fenced pod never has a second copy, so its replacement cannot come first.
@@ -169,7 +176,7 @@ pub(super) fn plan(
         }
         plan.because("no other node has taken its place yet");
     }
-    let is_due = replicas.is_some() && matches!(decision, Decision::Now | Decision::ReplaceOnly(_));
+    let is_due = replicas.is_some() && !matches!(decision, Decision::Never(_) | Decision::In(_));
     plan_replacement(cache, pod, node.name(), is_due, context, &mut plan);
     plan
 }
@@ -177,6 +184,20 @@ pub(super) fn plan(
 /// Returns the cause of a pod's replacement, if this controller has requested it.
 fn own_cause(pod: &CachedPod) -> Option<&ReplacementCause> {
     pod.replacement_cause.as_deref().filter(|cause| cause.reason == ReplacementReason::Unreachable)
+}
+
+/// Returns whether the replacement of a pod that was kept has to serve on, although the pod's node
+/// has returned. After a reboot the pod needs time to become ready again.
+fn is_still_covered(cache: &ClusterCache, pod: &CachedPod, node: &Node, now: Timestamp) -> bool {
+    let serves = pods::is_ready(pod)
+        && nodes::takes_traffic(node)
+        && !cache.outages.has_impairment(node.name(), Impairment::UnreportedPods);
+    pod.is_kept_for_its_data()
+        && pods::is_active(pod)
+        && !serves
+        && surge::is_requested(pod, now)
+        && Replicas::of(cache, pod)
+            .is_some_and(|replicas| elsewhere::is_replaced(pod, &replicas, now))
 }
 
 fn can_run_elsewhere(

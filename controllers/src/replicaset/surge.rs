@@ -131,9 +131,11 @@ pub(crate) fn withdraw(cache: &ClusterCache, pod: &CachedPod, now: Timestamp, pl
 }
 
 /// Returns the pods among which surplus ones are chosen. After a withdrawn request these are the
-/// new pods, so that a ready pod is not deleted in favour of its needless replacement.
+/// new pods, so that a pod that is ready or has data is not deleted in favour of its replacement.
 pub(super) fn dispensable<'a>(active: &[&'a CachedPod], now: Timestamp) -> Vec<&'a CachedPod> {
-    let staying = active.iter().filter(|pod| pods::is_ready(pod) && !is_requested(pod, now));
+    let staying = active.iter().filter(|pod| {
+        (pods::is_ready(pod) || pod.is_kept_for_its_data()) && !is_requested(pod, now)
+    });
     let since = staying.filter_map(|pod| Some(pod.replacement_cause.as_ref()?.since)).min();
     let is_new = |pod: &&CachedPod| since.is_some_and(|since| is_created_since(pod, since));
     let new: Vec<&CachedPod> = active.iter().copied().filter(is_new).collect();

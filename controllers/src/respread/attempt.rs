@@ -42,7 +42,7 @@ pub(super) fn must_stay(cache: &ClusterCache, pod: &CachedPod) -> bool {
     let deployment = controller::<Deployment>(cache, &set.metadata);
     let strategy = deployment
         .and_then(|deployment| deployment.spec.as_ref()?.strategy.as_ref()?.type_.as_deref());
-    pod.is_displaced_with_empty_dir
+    pod.has_empty_dir
         || set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1) <= 1
         || pod.has_host_path
         || pod.has_claim()

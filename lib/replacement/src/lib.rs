@@ -1,5 +1,7 @@
 //! What controllers and the scheduler tell each other about the replacement of a lost node's pod.
 
+pub mod local_data;
+
 use std::fmt;
 
 use kontiki_api::{k8s_openapi::jiff::Timestamp, meta};

@@ -8,7 +8,7 @@ use super::{
     timeline::Timeline,
     verdicts::{QUICK, UPSTREAM},
 };
-use crate::{pods, testing::key};
+use crate::{cluster_cache::Kind, pods, testing::key};
 
 fn full_cluster() -> Timeline {
     let mut timeline = Timeline::new("");
@@ -56,6 +56,64 @@ fn the_replacement_stays_until_the_returned_node_has_reported_its_pods() {
     timeline.power_off(&[0]).pass(10).heal(0).pass(1).impair(&[UnreportedPods]);
     assert_eq!(active_pods(timeline.pass(90)).len(), 2);
     assert_eq!(active_pods(timeline.impair(&[]).pass(1)), ["p"]);
+}
+
+fn with_empty_dir() -> Timeline {
+    let spec = json!({"spec": {"volumes": [{"name": "a", "emptyDir": {}}]}});
+    Timeline::new(&format!("pod p node=n0 ready owner=web-a {spec}"))
+}
+
+/// Reports all pods as running, and all as ready but possibly `p`.
+fn report(timeline: &mut Timeline, is_original_ready: bool) -> &mut Timeline {
+    for mut pod in timeline.fake.list(Kind::Pod) {
+        let is_ready = is_original_ready || pod["metadata"]["name"] != "p";
+        let ready = json!({"type": "Ready", "status": if is_ready { "True" } else { "False" }});
+        pod["status"] = json!({"phase": "Running", "conditions": [ready]});
+        timeline.fake.put(Kind::Pod, pod);
+    }
+    timeline
+}
+
+#[test]
+fn a_pod_with_an_empty_dir_is_replaced_as_early_as_others_and_kept() {
+    let mut timeline = with_empty_dir();
+    assert_eq!(active_pods(timeline.power_off(&[0]).pass(4)), ["p"]);
+    let both = active_pods(timeline.pass(1));
+    assert_eq!(both.len(), 2);
+    assert_eq!(active_pods(timeline.pass(100).elect().pass(200)), both);
+    assert_eq!(timeline.outcome(), UPSTREAM);
+    assert_eq!(active_pods(timeline.pass(5)), both[1..]);
+}
+
+#[test]
+fn the_replacement_of_a_kept_pod_ends_once_that_is_ready_again() {
+    for outage in [20, 120] {
+        let mut timeline = with_empty_dir();
+        timeline.power_off(&[0]).pass(outage);
+        let both = active_pods(report(&mut timeline, false).heal(0));
+        assert_eq!(both.len(), 2);
+        assert_eq!(active_pods(timeline.pass(200)), both, "{outage}");
+        assert_eq!(active_pods(report(&mut timeline, true).pass(2)), ["p"], "{outage}");
+        assert_eq!(timeline.fake.cache.pods.get(&key("p")).unwrap().replacement_cause, None);
+    }
+}
+
+#[test]
+fn a_kept_pod_outlasts_a_request_that_has_expired() {
+    let mut timeline = with_empty_dir();
+    timeline.power_off(&[0]).pass(20);
+    report(&mut timeline, false).stall(90).heal(0);
+    assert!(active_pods(timeline.pass(30)).contains(&"p".to_owned()));
+}
+
+#[test]
+fn a_pod_with_an_empty_dir_never_makes_room_for_its_replacement() {
+    let mut timeline = with_empty_dir();
+    timeline.refusal = Some("exceeded quota: q");
+    assert_eq!(timeline.power_off(&[0]).outcome(), UPSTREAM);
+    let mut timeline = with_empty_dir();
+    timeline.unschedulable = Some("2 Insufficient cpu");
+    assert_eq!(active_pods(timeline.power_off(&[0]).pass(10).heal(0).pass(3)), ["p"]);
 }
 
 #[test]

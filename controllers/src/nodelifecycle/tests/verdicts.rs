@@ -34,11 +34,24 @@ fn pods_go_by_what_their_deletion_costs() {
     let declined = json!({"metadata": {"annotations": {"kontiki.dev/early-eviction": "false"}}});
     let fenced = json!({"metadata": {"annotations": {"kontiki.dev/fencing": "true"}}});
     let pinned = json!({"spec": {"template": {"spec": {"nodeName": "n0"}}}});
+    let scratch = json!({"spec": {"volumes": [{"name": "a", "emptyDir": {}}]}});
+    let fenced_scratch = json!({"metadata": fenced["metadata"], "spec": scratch["spec"]});
+    let host_path = |list: &str, is_read_only: bool| {
+        let mounts = json!([{"name": "a", "readOnly": is_read_only}, {"name": "other"}]);
+        let volumes = json!([{"name": "a", "hostPath": {"path": "/a"}}]);
+        let spec = json!({"volumes": volumes, list: [{"name": "c", "volumeMounts": mounts}]});
+        pod("web-a", &json!({"spec": spec}))
+    };
     check(&[
         (String::new(), QUICK),
         ("replicaset web-a replicas=1".to_owned(), QUICK),
-        (volume(json!({"name": "a", "emptyDir": {}})), QUICK),
-        (volume(json!({"name": "a", "hostPath": {"path": "/a"}})), LATER),
+        (volume(json!({"name": "a", "emptyDir": {"medium": "Memory"}})), QUICK),
+        (pod("web-a", &scratch), UPSTREAM),
+        (pod("Job/a", &scratch), UPSTREAM),
+        (pod("web-a", &fenced_scratch), LATER),
+        (host_path("containers", true), LATER),
+        (host_path("containers", false), UPSTREAM),
+        (host_path("initContainers", false), UPSTREAM),
         (volume(json!({"name": "a", "persistentVolumeClaim": {"claimName": "a"}})), UPSTREAM),
         (volume(json!({"name": "a", "ephemeral": {}})), UPSTREAM),
         (volume(json!({"name": "a", "nfs": {}})), UPSTREAM),

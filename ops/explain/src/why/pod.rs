@@ -3,7 +3,7 @@
 use kontiki_api::meta;
 use kontiki_command::object::{condition, is_true, items, text};
 use kontiki_json::Value;
-use kontiki_replacement::{ReplacementCause, ReplacementReason};
+use kontiki_replacement::{ReplacementCause, ReplacementReason, local_data};
 
 use super::{
     claim, container,
@@ -61,10 +61,17 @@ pub(super) fn explain(facts: &Facts, pod: &Value) -> Explanation {
         }
         _ if awaits_replacement(facts, pod) => {
             let mut causes = node::outage(facts, node);
-            causes.push(Cause::new(
-                "it is kept until its replacement has a node, or its toleration expires",
-                "run `kontiki why` on its workload to see what the replacement lacks",
-            ));
+            causes.push(if local_data::has_empty_dir_on_disk(pod) {
+                Cause::new(
+                    "it is kept for the data in its emptyDir, until its toleration expires",
+                    "bring the node back, or delete the pod to give that data up",
+                )
+            } else {
+                Cause::new(
+                    "it is kept until its replacement has a node, or its toleration expires",
+                    "run `kontiki why` on its workload to see what the replacement lacks",
+                )
+            });
             Explanation::new(format!("is on the lost node {node}"), causes)
         }
         _ if only_seems_ready(facts, pod) => {
