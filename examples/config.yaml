@@ -29,10 +29,8 @@ backup-s3-prefix: production
 #   aws_secret_access_key = SECRET
 backup-s3-credentials-file: /etc/kontiki/s3-credentials
 # A file with mode 600 whose first line is the passphrase, the same on all servers. It encrypts the
-# cluster's keys and the data of volumes in backups. Keep a copy outside the cluster: without it,
-# neither Secrets nor volumes can be restored.
+# backups. Keep a copy outside the cluster: without it, nothing can be restored.
 backup-passphrase-file: /etc/kontiki/backup-passphrase
-backup-volumes: true
 
 # Certificates for Ingresses and Gateways that ask for them. This accepts the terms of Let's Encrypt.
 acme: letsencrypt,admin@example.com

@@ -6,6 +6,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, bail};
+use kontiki_backup::server::local;
 use kontiki_base::tasks::{TaskKind, Tasks};
 use kontiki_membership::server::rejoin::Rejoin;
 use kontiki_raft::{Error, MemberId, Store};
@@ -63,14 +64,16 @@ pub(super) async fn rejoin_after(
         _ if is_set_back(&error, rejoin, signals).await => (SET_BACK.to_owned(), QUORUM_MAX),
         _ => return Err(error),
     };
-    tracing::error!("{error:#}");
+    let advice = local::advice(&rejoin.directory);
+    let advice = advice.map(|advice| format!(". {advice}")).unwrap_or_default();
+    tracing::error!("{error:#}{advice}");
     let attempt = async {
         timeout(limit, restart(rejoin, &damage)).await.context("the others have no quorum")?
     };
     // The server's tasks have already stopped, so a new task group is passed.
     match signals.unless_stopped(&Tasks::new(), attempt).await {
         Ok(_) => Ok(()),
-        Err(refusal) => bail!("{error:#}. It does not join again: {refusal:#}"),
+        Err(refusal) => bail!("{error:#}. It does not join again: {refusal:#}{advice}"),
     }
 }
 

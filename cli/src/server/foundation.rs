@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, bail};
 use kontiki_api::cluster_version::Feature;
+use kontiki_backup::server::local::{LocalSnapshots, VersionLimit};
 use kontiki_base::{
     backoff::Backoff,
     errors::error_chain,
@@ -32,6 +33,7 @@ use kontiki_membership::{
 use kontiki_netproxy::plan::Family;
 use kontiki_pki::ServerIdentities;
 use kontiki_raft::{Member, PeerTls, Start, Store, Timing, Tuning};
+use kontiki_upgrade::server::AllowVersion;
 use tokio::{net::TcpListener, time::timeout};
 
 use super::{clients::Clients, damage};
@@ -52,6 +54,7 @@ pub(super) struct BaseServer {
     pub(super) identities: ServerIdentities,
     /// The keys in use, which follow rotations.
     pub(super) keys: Arc<ServerKeys>,
+    pub(super) snapshots: Arc<LocalSnapshots>,
     certificates: Arc<Certificates>,
     store_tasks: Tasks,
     pub(super) api_tasks: Tasks,
@@ -77,13 +80,25 @@ impl BaseServer {
         drop(open_port(config.peer_listen(), "--peer-port")?);
         let (store_tasks, api_tasks) = (tasks.child(), tasks.child());
         certificates.clone().renew_before_expiry(&api_tasks)?;
-        let options = store_options(config, directory, prepared, &identities, advertised);
+        let mut options = store_options(config, directory, prepared, &identities, advertised);
+        let limit = VersionLimit::load(&directory.path, config.cluster_version);
+        options.tuning.cluster_version_max = Some(limit.effective());
         let store = Store::open(options, &store_tasks).await?;
         damage::restart_if_mounted_over(&prepared.rejoin, &api_tasks);
         damage::rejoin_if_corrupt(&store, &prepared.rejoin, &api_tasks);
-        let encrypts = prepared.state.cluster.fixed.encrypts_secrets;
-        let keys =
-            ServerKeys::new(store.clone(), certificates.clone(), directory.path.clone(), encrypts);
+        let cluster = &prepared.state.cluster;
+        let snapshots = LocalSnapshots::start(&store, &directory.path, cluster, limit, &api_tasks);
+        let copies = snapshots.clone();
+        let keys = ServerKeys::new(
+            store.clone(),
+            certificates.clone(),
+            directory.path.clone(),
+            cluster.fixed.encrypts_secrets,
+            Box::new(move || {
+                let copies = copies.clone();
+                Box::pin(async move { copies.replace_all().await })
+            }),
+        );
         let base = BaseServer {
             store,
             clients,
@@ -91,6 +106,7 @@ impl BaseServer {
             node_addresses,
             identities,
             keys: Arc::new(keys),
+            snapshots,
             certificates,
             store_tasks,
             api_tasks,
@@ -109,6 +125,15 @@ impl BaseServer {
         }
         tracing::info!("the cluster gets a second address family");
         Ok(())
+    }
+
+    /// Returns how `kontiki upgrade` lets the cluster version rise: after a local snapshot.
+    pub(super) fn allow_version(&self) -> AllowVersion {
+        let snapshots = self.snapshots.clone();
+        Box::new(move |max| {
+            let snapshots = snapshots.clone();
+            Box::pin(async move { snapshots.limit().allow(max).await })
+        })
     }
 
     /// The endpoints below `/kontiki/v1/`.
@@ -138,6 +163,7 @@ impl BaseServer {
         }
         self.store.ready().await.context("the store did not become ready")?;
         rejoin.record_member(self.store.id());
+        self.snapshots.limit().settled().await;
         fixed::exclude_older_servers(config, &prepared.state.cluster.fixed, &self.store).await?;
         if config.is_witness {
             return Ok(());
@@ -296,7 +322,6 @@ fn store_options(
         tuning: Tuning {
             peers: config.peer_hints(),
             snapshot_rate: config.snapshot_rate,
-            cluster_version_max: config.cluster_version,
             retention: config.retention,
             replaced: prepared.rejoin.replaced.clone(),
             spare_file: Some(config.common.data_dir.join("kubelet").join(RESERVED_SPACE_FILE)),

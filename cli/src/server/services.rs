@@ -24,8 +24,15 @@ pub(super) fn start(
     let name = &state.node_name;
     let store = &base.store;
     let leader = volumes::leader(api, store, tasks);
-    let (attachments, backups) =
-        kontiki_backup::server::start(config, &state.cluster, store, api, tasks, &leader)?;
+    let (attachments, backups) = kontiki_backup::server::start(
+        config,
+        &state.cluster,
+        store,
+        &base.snapshots,
+        api,
+        tasks,
+        &leader,
+    )?;
     kontiki_volumes::start(&leader, backups, tasks);
     base.clients.snapshot_attachments = Some(attachments);
     kontiki_explain::server::start(api, own_client(api), config.scheduler.profiles.clone());
@@ -34,6 +41,14 @@ pub(super) fn start(
     grpc::start(api, &base.api_tasks);
     state_metrics::start(api, store, tasks);
     ui::start(api);
-    kontiki_upgrade::server::start(name, config.with_agent, store, api, &own_client(api), tasks);
+    kontiki_upgrade::server::start(
+        name,
+        config.with_agent,
+        store,
+        base.allow_version(),
+        api,
+        &own_client(api),
+        tasks,
+    );
     Ok(())
 }

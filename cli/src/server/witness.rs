@@ -67,6 +67,7 @@ async fn go_live(
     kontiki_upgrade::server::start_witness(
         &prepared.state.node_name,
         &base.store,
+        base.allow_version(),
         &client,
         &base.api_tasks,
     );

@@ -3,6 +3,7 @@
 
 pub mod child;
 mod objects;
+pub mod passphrase;
 mod protocol;
 mod repository;
 mod session;

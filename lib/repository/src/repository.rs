@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 use self::tests::spawn;
 use crate::{
     objects::Objects,
+    passphrase::spellings,
     protocol::{Job, Reading},
     session::{Access, Session},
 };
@@ -78,9 +79,15 @@ impl Repository {
         if objects.get(&format!("{path}/config"), None).await?.is_none() {
             return Ok(None);
         }
-        let job = Job::Unlock { passphrase: passphrase.to_owned() };
-        let opened = Repository::with_key_from(job, objects, path).await;
-        opened.with_context(|| format!("cannot open the repository {path}"))
+        for passphrase in spellings(passphrase) {
+            let job = Job::Unlock { passphrase };
+            let opened = Repository::with_key_from(job, objects.clone(), path).await;
+            let opened = opened.with_context(|| format!("cannot open the repository {path}"))?;
+            if opened.is_some() {
+                return Ok(opened);
+            }
+        }
+        Ok(None)
     }
 
     async fn with_key_from(

@@ -8,7 +8,7 @@ use http::Method;
 use jiff::Timestamp;
 use kontiki_client::client::escape;
 use kontiki_command::{
-    render::{age, columns, count, printable},
+    render::{age, columns, count, printable, some_of},
     session::{ConnectionArguments, Session},
 };
 use kontiki_routes::paths::{BACKUP_RUNS_PATH, BACKUPS_PATH};
@@ -77,7 +77,21 @@ pub async fn run(verb: Verb) -> Result<()> {
     let order = |job| Order { id: rand::random(), job };
     let text = match &verb {
         Verb::Now(now) => {
-            let result = follow(&session, order(Job::Backup)).await?;
+            let order = order(Job::Backup);
+            let mut overview = ask(&session, "", Some(order)).await?;
+            if let Some(folder) = &overview.local_folder {
+                session.output.note(&local_note(folder));
+            }
+            let left_out = std::mem::take(&mut overview.left_out);
+            let mut result = follow(&session, order, overview).await?;
+            if !left_out.is_empty() {
+                result.failures.push(format!(
+                    "the data of {} is saved only if all servers have a destination and \
+                     --backup-passphrase-file; write `backup-volumes: false` if you need no such \
+                     backups",
+                    some_of(&left_out)
+                ));
+            }
             if let Some(why) = &result.unverified {
                 session.output.note(&printable(&format!("The backup was not read back: {why}")));
             }
@@ -96,7 +110,8 @@ pub async fn run(verb: Verb) -> Result<()> {
         Verb::List(_) => tables(&ask(&session, "?backups=true", None).await?, Timestamp::now()),
         Verb::Check(check) => {
             let job = if check.read_data { Job::CheckData } else { Job::Check };
-            let result = follow(&session, order(job)).await?;
+            let order = order(job);
+            let result = follow(&session, order, ask(&session, "", Some(order)).await?).await?;
             for skipped in &result.skipped {
                 session.output.note(&printable(&format!("Not checked: {skipped}")));
             }
@@ -129,8 +144,8 @@ async fn ask(session: &Session, query: &str, order: Option<Order>) -> Result<Ove
     }
 }
 
-async fn follow(session: &Session, order: Order) -> Result<RunResult> {
-    let mut overview = ask(session, "", Some(order)).await?;
+/// Waits for the result of an order, to which `overview` is the reply.
+async fn follow(session: &Session, order: Order, mut overview: Overview) -> Result<RunResult> {
     let mut answered = Instant::now();
     let mut noted = Instant::now();
     let mut patience = FIRST_SILENCE_MAX;
@@ -174,6 +189,13 @@ fn at_work(status: &ClaimStatus) -> Option<String> {
     Some(format!("{}/{}: {}", status.namespace, status.claim, progress::line(activity)))
 }
 
+fn local_note(folder: &str) -> String {
+    format!(
+        "Without --backup-dir or --backup-s3-bucket there are only the snapshots in {folder}, which \
+         are lost with that disk."
+    )
+}
+
 fn label(time: Timestamp) -> String {
     time.strftime("%Y%m%dT%H%M%SZ").to_string()
 }
@@ -208,6 +230,9 @@ fn tables(overview: &Overview, now: Timestamp) -> String {
         ]
     }));
     let backups = columns(&backups);
+    if let Some(folder) = &overview.local_folder {
+        return format!("{backups}\n{}\n", local_note(folder));
+    }
     if overview.read_only {
         return format!("{backups}\nThis cluster takes no backups: it has --backup-read-only.\n");
     }

@@ -18,6 +18,7 @@ use clap::Args;
 use kontiki_command::output::Output;
 use kontiki_files::text;
 use kontiki_pki::Secrets;
+use kontiki_repository::passphrase::spellings;
 use serde::{Deserialize, Serialize};
 
 /// The file in a backup with the encrypted keys.
@@ -38,7 +39,7 @@ const PURPOSE: &[u8] = b"kontiki cluster secrets 1";
 /// Source of the passphrase. Not a flag, because all users of the host can see flags.
 #[derive(Args, Clone)]
 pub struct PassphraseArguments {
-    /// File whose first line is the passphrase for the cluster's keys in the backup
+    /// File whose first line is the passphrase of the backup
     #[arg(long, env = "KONTIKI_PASSPHRASE_FILE", value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
     /// The file may be a pipe, which can be read only once.
@@ -156,13 +157,18 @@ pub(crate) fn open(sealed: &[u8], passphrase: &str) -> Result<Secrets> {
         );
     }
     let bytes = |text: &str| STANDARD.decode(text).context("the keys in the backup are damaged");
-    let nonce = Nonce::try_assume_unique_for_key(&bytes(&sealed.nonce)?)
+    let nonce: [u8; NONCE_LEN] = bytes(&sealed.nonce)?
+        .try_into()
         .map_err(|_| anyhow!("the keys in the backup are damaged"))?;
-    let mut contents = bytes(&sealed.contents)?;
-    let opened = key(passphrase, &bytes(&sealed.salt)?, sealed.memory_kib, sealed.passes)?
-        .open_in_place(nonce, Aad::from(PURPOSE), &mut contents)
-        .map_err(|_| anyhow!("the passphrase does not open the keys in the backup"))?;
-    serde_json::from_slice(opened).context("the keys in the backup are damaged")
+    for passphrase in spellings(passphrase) {
+        let key = key(&passphrase, &bytes(&sealed.salt)?, sealed.memory_kib, sealed.passes)?;
+        let mut contents = bytes(&sealed.contents)?;
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        if let Ok(opened) = key.open_in_place(nonce, Aad::from(PURPOSE), &mut contents) {
+            return serde_json::from_slice(opened).context("the keys in the backup are damaged");
+        }
+    }
+    bail!("the passphrase does not open the keys in the backup")
 }
 
 /// Derives a key from a passphrase with Argon2id. The cost parameters are bounded, because they may
@@ -227,14 +233,14 @@ mod tests {
     #[test]
     fn only_the_passphrase_decrypts_the_keys() {
         let secrets = Secrets::generate().unwrap();
-        let sealed = seal(&secrets, "correct horse").unwrap();
+        let sealed = seal(&secrets, "correct cafe\u{301}").unwrap();
         assert!(!String::from_utf8_lossy(&sealed).contains("PRIVATE KEY"));
-        let opened = open(&sealed, "correct horse").unwrap();
+        let opened = open(&sealed, "correct caf\u{e9}").unwrap();
         assert_eq!(opened.fingerprint().unwrap(), secrets.fingerprint().unwrap());
         let wrong = open(&sealed, "correct house").err().unwrap().to_string();
         assert_eq!(wrong, "the passphrase does not open the keys in the backup");
         let text = String::from_utf8(sealed).unwrap();
         let greedy = text.replace("\"passes\": 3", "\"passes\": 4000000000");
-        assert!(open(greedy.as_bytes(), "correct horse").is_err());
+        assert!(open(greedy.as_bytes(), "correct cafe\u{301}").is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Encrypts and decrypts a whole backup of the cluster's state, for `--backup-encrypt-state`.
+//! Encrypts and decrypts a whole backup of the cluster's state.
 //!
 //! ```text
 //! magic | memory | passes | salt | tag || 64 KiB | tag || 64 KiB | tag || ... || the rest | tag
@@ -19,6 +19,7 @@ use aws_lc_rs::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use bytes::{Bytes, BytesMut};
 use futures::{StreamExt, TryStreamExt, stream, stream::BoxStream};
 use kontiki_raft::backup::{self, Inspection};
+use kontiki_repository::passphrase::spellings;
 use tempfile::NamedTempFile;
 
 use crate::encrypted_keys::{self, MEMORY_KIB, PASSES, SALT_BYTES};
@@ -28,6 +29,7 @@ const MAGIC: &[u8; 16] = b"KONTIKI-SEALED-1";
 const TAG_BYTES: usize = 16;
 const HEADER_BYTES: usize = MAGIC.len() + 2 * size_of::<u32>() + SALT_BYTES + TAG_BYTES;
 const SEGMENT_BYTES: usize = 64 << 10;
+const PIECE_BYTES: u64 = 1 << 20;
 
 pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
@@ -51,8 +53,8 @@ pub(crate) fn encrypted_bytes(bytes: u64) -> u64 {
     HEADER_BYTES as u64 + bytes + bytes.div_ceil(SEGMENT_BYTES as u64) * TAG_BYTES as u64
 }
 
-/// Encrypts a backup stream whose total size is `bytes`. Blocks while the key is derived.
-pub(crate) fn encrypt(chunks: Chunks, bytes: u64, passphrase: &str) -> Result<Chunks> {
+/// Encrypts a backup stream. Blocks while the key is derived.
+pub(crate) fn encrypt(chunks: Chunks, passphrase: &str) -> Result<Chunks> {
     let salt: [u8; SALT_BYTES] = rand::random();
     let key = encrypted_keys::key(passphrase, &salt, MEMORY_KIB.get(), PASSES.get())?;
     let mut header =
@@ -61,11 +63,23 @@ pub(crate) fn encrypt(chunks: Chunks, bytes: u64, passphrase: &str) -> Result<Ch
         .seal_in_place_separate_tag(nonce(0, false), Aad::from(&header), &mut [])
         .map_err(|_| anyhow!("cannot encrypt the backup"))?;
     header.extend_from_slice(tag.as_ref());
-    let encryption = Encryption { key, chunks, buffered: BytesMut::new(), left: bytes, number: 0 };
+    let encryption =
+        Encryption { key, chunks: chunks.fuse(), buffered: BytesMut::new(), number: 0 };
     let segments = stream::try_unfold(encryption, |mut encryption| async move {
         Ok(encryption.next_segment().await?.map(|segment| (segment, encryption)))
     });
     Ok(stream::iter([Ok(header.into())]).chain(segments).boxed())
+}
+
+/// Reads a file as a stream.
+pub(crate) fn chunks_of(file: File) -> Chunks {
+    let pieces = stream::try_unfold(file, |file| async move {
+        tokio::task::yield_now().await;
+        let mut piece = Vec::new();
+        (&file).take(PIECE_BYTES).read_to_end(&mut piece)?;
+        Ok((!piece.is_empty()).then(|| (Bytes::from(piece), file)))
+    });
+    pieces.boxed()
 }
 
 /// Reads and verifies a whole backup of `bytes` bytes, encrypted or not. `name` is used in errors.
@@ -137,27 +151,25 @@ fn nonce(number: u64, is_last: bool) -> Nonce {
 
 struct Encryption {
     key: LessSafeKey,
-    chunks: Chunks,
+    chunks: stream::Fuse<Chunks>,
     buffered: BytesMut,
-    /// The number of plaintext bytes that remain to be encrypted.
-    left: u64,
     number: u64,
 }
 
 impl Encryption {
     async fn next_segment(&mut self) -> io::Result<Option<Bytes>> {
-        if self.left == 0 {
-            return Ok(None);
-        }
-        let length = self.left.min(SEGMENT_BYTES as u64) as usize;
-        while self.buffered.len() < length {
-            let chunk = self.chunks.try_next().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        // Reading beyond the segment shows whether it is the last one.
+        while self.buffered.len() <= SEGMENT_BYTES
+            && let Some(chunk) = self.chunks.try_next().await?
+        {
             self.buffered.extend_from_slice(&chunk);
         }
-        let mut segment = self.buffered.split_to(length).to_vec();
-        self.left -= length as u64;
+        if self.buffered.is_empty() {
+            return Ok(None);
+        }
+        let mut segment = self.buffered.split_to(self.buffered.len().min(SEGMENT_BYTES)).to_vec();
         self.number += 1;
-        let nonce = nonce(self.number, self.left == 0);
+        let nonce = nonce(self.number, self.buffered.is_empty());
         self.key
             .seal_in_place_append_tag(nonce, Aad::empty(), &mut segment)
             .map_err(|_| io::Error::other("cannot encrypt the backup"))?;
@@ -185,10 +197,15 @@ impl<R: Read> Decryption<R> {
         let (memory_kib, rest) = rest.split_first_chunk().context(truncated)?;
         let (passes, salt) = rest.split_first_chunk().context(truncated)?;
         let memory_kib = u32::from_be_bytes(*memory_kib);
-        let key = encrypted_keys::key(passphrase, salt, memory_kib, u32::from_be_bytes(*passes))?;
-        key.open_in_place(nonce(0, false), Aad::from(fields), &mut tag.to_vec())
-            .map_err(|_| Locked::WrongPassphrase)?;
-        Ok(Decryption { key, source, segment: io::Cursor::default(), left, number: 0 })
+        let passes = u32::from_be_bytes(*passes);
+        for passphrase in spellings(passphrase) {
+            let key = encrypted_keys::key(&passphrase, salt, memory_kib, passes)?;
+            if key.open_in_place(nonce(0, false), Aad::from(fields), &mut tag.to_vec()).is_ok() {
+                let segment = io::Cursor::default();
+                return Ok(Decryption { key, source, segment, left, number: 0 });
+            }
+        }
+        Err(Locked::WrongPassphrase.into())
     }
 
     /// Returns the plaintext size of the remaining data.
@@ -227,11 +244,11 @@ impl<R: Read> Read for Decryption<R> {
 mod tests {
     use super::*;
 
-    const PASSPHRASE: &str = "correct horse";
+    const PASSPHRASE: &str = "correct caf\u{e9}";
 
     async fn encrypted(plain: &[u8]) -> Vec<u8> {
         let chunks: Vec<_> = plain.chunks(5_000).map(|chunk| Ok(chunk.to_vec().into())).collect();
-        let chunks = encrypt(stream::iter(chunks).boxed(), plain.len() as u64, PASSPHRASE).unwrap();
+        let chunks = encrypt(stream::iter(chunks).boxed(), PASSPHRASE).unwrap();
         chunks.try_collect::<Vec<_>>().await.unwrap().concat()
     }
 
@@ -251,6 +268,12 @@ mod tests {
             assert_eq!(contents.len() as u64, encrypted_bytes(length as u64));
             assert_eq!(decrypted(&contents, Some(PASSPHRASE)).unwrap(), plain);
         }
+    }
+
+    #[tokio::test]
+    async fn an_accent_may_be_a_character_of_its_own() {
+        let contents = encrypted(b"plain").await;
+        assert_eq!(decrypted(&contents, Some("correct cafe\u{301}")).unwrap(), b"plain");
     }
 
     #[tokio::test]

@@ -33,11 +33,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         bail!("{} is not the data folder of a server", directory.path.display());
     };
     let own = directory.path.join("store");
-    // A disk that is mounted later would hide the recovered store.
-    mounts::refuse_missing(&directory.path)?;
-    for part in ["log", "state"] {
-        kontiki_config::fstab::refuse_unmounted(&own.join(part))?;
-    }
+    refuse_unmounted(&directory.path)?;
     let stores = stores(&own, &arguments.from);
     let was_interrupted = stores.iter().any(|store| is_being_replaced(store));
     let survivors = survey(&stores)?;
@@ -55,12 +51,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let (recovered, kept) = backup::recover(&chosen, &own, &state.node_name)?;
     line::record_fork(&directory.path, chosen.generation, false, &recovered)?;
     clear_servers(&mut state, &directory)?;
-    if let Some(kept) = kept {
-        Output.note(&format!(
-            "The previous store is kept in {}; delete it once the cluster works.",
-            kept.display()
-        ));
-    }
+    note_kept(kept.as_deref());
     Output.line(&format!(
         "recovered as generation {} of cluster {:016x}: member {} is the only one, at revision {}; \
          start it with `kontiki server --data-dir {}`, then join the others again with empty \
@@ -71,6 +62,24 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         recovered.revision,
         directory.path.display()
     ))
+}
+
+/// Fails if a disk of the store is missing, because it would hide a new store once it is mounted.
+pub(crate) fn refuse_unmounted(data_dir: &Path) -> Result<()> {
+    mounts::refuse_missing(data_dir)?;
+    for part in ["store/log", "store/state"] {
+        kontiki_config::fstab::refuse_unmounted(&data_dir.join(part))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn note_kept(previous_store: Option<&Path>) {
+    if let Some(kept) = previous_store {
+        Output.note(&format!(
+            "The previous store is kept in {}; delete it once the cluster works.",
+            kept.display()
+        ));
+    }
 }
 
 /// Returns the server's own store, and then those of `--from`.

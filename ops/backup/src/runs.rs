@@ -45,7 +45,7 @@ pub(crate) struct RunResult {
     pub(crate) unverified: Option<String>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Overview {
     pub(crate) interval_seconds: u64,
@@ -59,6 +59,12 @@ pub(crate) struct Overview {
     pub(crate) verified: Option<Timestamp>,
     #[serde(default)]
     pub(crate) read_only: bool,
+    /// In the reply to an order: the claims whose data the backup lacks for want of a destination
+    /// or a passphrase.
+    #[serde(default)]
+    pub(crate) left_out: Vec<String>,
+    /// Where the backups are, if they are a server's local snapshots.
+    pub(crate) local_folder: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -73,7 +79,7 @@ pub(crate) struct ClaimStatus {
     pub(crate) activity: Option<Activity>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct BackupStatus {
     pub(crate) name: String,
     pub(crate) time: Timestamp,

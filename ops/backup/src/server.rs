@@ -8,7 +8,8 @@
 //! queue ----+-> volumes (on the leader) -> a repository for each claim, catalog, checks, clean-up
 //! ```
 //!
-//! [`plan`] decides when a backup is due and which backups are deleted.
+//! [`plan`] decides when a backup is due and which backups are deleted. With or without a
+//! destination, each server also keeps [`local`] snapshots.
 
 mod abandoned;
 mod catalog;
@@ -20,6 +21,7 @@ mod endpoint;
 mod expiry;
 mod inventory;
 pub(crate) mod line;
+pub mod local;
 mod metrics;
 pub(crate) mod name;
 mod objects;
@@ -55,6 +57,7 @@ use self::{
     destination::Destination,
     endpoint::Endpoint,
     expiry::Expiry,
+    local::LocalSnapshots,
     overview::Runs,
     probe::Probe,
     scheduler::Scheduler,
@@ -72,6 +75,7 @@ pub fn start(
     config: &Server,
     cluster: &ClusterSettings,
     store: &Store,
+    local: &Arc<LocalSnapshots>,
     api: &ApiServer,
     tasks: &Tasks,
     leader: &Leader,
@@ -86,7 +90,7 @@ pub fn start(
     let destination = schedule.map(|schedule| Destination::new(&schedule.location)).transpose()?;
     let destination = destination.map(Arc::new);
     let is_read_only = config.backups.is_read_only();
-    let has_volumes = config.backups.has_volumes(cluster.fixed.backs_up_volumes) && !is_read_only;
+    let has_volumes = config.backups.has_volumes() && !is_read_only;
     let claims = has_volumes.then(|| Claims::start(&leader.client(), tasks));
     if let Some(claims) = &claims {
         metrics::register_volumes(claims);
@@ -123,6 +127,10 @@ pub fn start(
         is_read_only,
         interval: schedule.map(|schedule| schedule.interval).unwrap_or_default(),
         claims,
+        declines_volumes: config.backups.declines_volumes(),
+        client: leader.client(),
+        server: server.clone(),
+        local: local.clone(),
     };
     let backups = reader::start(api, store, config, contents.clone(), destination.clone(), damage);
     let endpoint = Endpoint {

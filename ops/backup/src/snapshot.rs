@@ -5,8 +5,11 @@ pub(crate) mod restore;
 pub(crate) mod save;
 mod status;
 
-use anyhow::Result;
+use std::path::Path;
+
+use anyhow::{Context, Result};
 use clap::Subcommand;
+use tempfile::TempDir;
 
 use crate::encrypted_keys::SECRETS;
 
@@ -18,7 +21,7 @@ pub enum Verb {
     List(list::Arguments),
     /// Verify a backup and show its details
     Status(status::Arguments),
-    /// Create a new data folder from a backup
+    /// Create a new data folder from a backup, or replace a server's store
     Restore(Box<restore::Arguments>),
 }
 
@@ -29,4 +32,10 @@ pub async fn run(verb: Verb) -> Result<()> {
         Verb::Status(arguments) => status::run(&arguments),
         Verb::Restore(arguments) => restore::run(&arguments).await,
     }
+}
+
+/// Creates a temporary folder in a data directory, under a name that `kontiki reset` knows.
+fn scratch(data_dir: &Path) -> Result<TempDir> {
+    TempDir::with_prefix_in("backup.reading-", data_dir)
+        .with_context(|| format!("cannot create a folder in {}", data_dir.display()))
 }

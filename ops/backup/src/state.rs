@@ -4,13 +4,13 @@
 
 use std::{
     fs::{self, File},
-    io::{Read, Write},
+    io::Write,
     path::Path,
 };
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 use kontiki_apiserver::storage::{Keys, encryption::DataKey};
 use kontiki_command::session::Session;
 use kontiki_config::{CLUSTER_ATTACHMENT, ClusterSettings, backups::LocationArguments};
@@ -26,7 +26,6 @@ use crate::{
 };
 
 const PAGE_KEYS: u64 = 32;
-const PIECE_BYTES: u64 = 1 << 20;
 
 pub struct State {
     store: Unpacked,
@@ -118,16 +117,9 @@ fn unpack(backup: &Path, scratch: &Path) -> Result<Unpacked> {
     Ok(Unpacked::new(backup, &directory)?)
 }
 
-/// Encrypts a file as `--backup-encrypt-state` does.
+/// Encrypts a file in the format of backups.
 pub async fn encrypt(plain: File, passphrase: &str, target: &mut File) -> Result<()> {
-    let bytes = plain.metadata()?.len();
-    let pieces = stream::try_unfold(plain, |plain| async move {
-        tokio::task::yield_now().await;
-        let mut piece = Vec::new();
-        (&plain).take(PIECE_BYTES).read_to_end(&mut piece)?;
-        Ok((!piece.is_empty()).then(|| (Bytes::from(piece), plain)))
-    });
-    let mut segments = encrypted_state::encrypt(pieces.boxed(), bytes, passphrase)?;
+    let mut segments = encrypted_state::encrypt(encrypted_state::chunks_of(plain), passphrase)?;
     while let Some(segment) = segments.try_next().await? {
         target.write_all(&segment)?;
     }

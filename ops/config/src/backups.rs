@@ -13,10 +13,10 @@ settings! {
     #[derive(PartialEq)]
     pub(crate) struct BackupSettings {
         /// Folder for scheduled backups
-        backup_dir: PathBuf, "DIR", prose "no scheduled backups";
+        backup_dir: PathBuf, "DIR", prose "only local snapshots";
         /// Time between scheduled backups
         backup_interval: Duration, "TIME", default "1h";
-        /// Newest backups to keep; if it is given, the flags --backup-keep-* default to 0
+        /// Newest backups to keep, besides those that the flags --backup-keep-* keep
         backup_retention: usize, "NUMBER", default "24";
         /// Hours of which the last backup is kept
         backup_keep_hourly: usize, "NUMBER", default "24";
@@ -32,15 +32,15 @@ settings! {
         backup_verify_budget: u32, "MIB", default "2048";
         /// Only restore from the destination, and never write or delete there
         backup_read_only: bool, default "false";
-        /// File whose first line is the passphrase for the cluster's keys and volumes in backups; a
-        /// cluster that is created with it encrypts its Secrets
-        backup_passphrase_file: PathBuf, "FILE", prose "keys are left out";
-        /// Encrypt all of a scheduled backup with that passphrase, not only Secrets and keys
-        backup_encrypt_state: bool, default "false";
+        /// File whose first line is the passphrase that encrypts backups; a cluster that is created
+        /// with it encrypts its Secrets
+        backup_passphrase_file: PathBuf, "FILE", prose "keys and volumes are left out";
+        /// Encrypt all objects in a scheduled backup with that passphrase, not only the cluster's keys
+        backup_encrypt_state: bool, prose "on with a passphrase";
         /// Back up the data of local volumes too
-        backup_volumes: bool, prose "on in a cluster created with a destination and a passphrase";
+        backup_volumes: bool, prose "on with a destination and a passphrase";
         /// S3 bucket for scheduled backups
-        backup_s3_bucket: String, "NAME", prose "no scheduled backups";
+        backup_s3_bucket: String, "NAME", prose "only local snapshots";
         /// Address of the S3 server with that bucket
         backup_s3_endpoint: String, "URL";
         /// Folder in the bucket
@@ -103,21 +103,13 @@ impl Retention {
     fn from_settings(settings: &BackupSettings) -> Result<Retention> {
         let last = NonZeroUsize::new(settings.backup_retention())
             .context("--backup-retention 0 would keep no backup; it must be positive")?;
-        // With `--backup-retention` the tiers default to 0, because the user has sized the
-        // destination for that number of backups.
-        let tier = |given: Option<usize>, default: usize| {
-            given.unwrap_or(if settings.backup_retention.is_some() { 0 } else { default })
-        };
         Ok(Retention {
             last,
-            hourly: tier(settings.backup_keep_hourly, settings.backup_keep_hourly()),
-            daily: tier(settings.backup_keep_daily, settings.backup_keep_daily()),
-            weekly: tier(settings.backup_keep_weekly, settings.backup_keep_weekly()),
-            monthly: tier(settings.backup_keep_monthly, settings.backup_keep_monthly()),
-            deleted_claims: match (settings.backup_keep_deleted, settings.backup_retention) {
-                (None, Some(_)) => Duration::ZERO,
-                _ => settings.backup_keep_deleted(),
-            },
+            hourly: settings.backup_keep_hourly(),
+            daily: settings.backup_keep_daily(),
+            weekly: settings.backup_keep_weekly(),
+            monthly: settings.backup_keep_monthly(),
+            deleted_claims: settings.backup_keep_deleted(),
         })
     }
 }
@@ -153,10 +145,9 @@ pub enum S3Credentials {
 }
 
 impl Backups {
-    /// Whether volumes are backed up, which requires a destination and a passphrase. `default`
-    /// applies if `--backup-volumes` is not set.
-    pub fn has_volumes(&self, default: bool) -> bool {
-        self.volumes.unwrap_or(default) && self.schedule.is_some() && self.passphrase_file.is_some()
+    /// Whether volumes are backed up, which requires a destination and a passphrase.
+    pub fn has_volumes(&self) -> bool {
+        !self.declines_volumes() && self.schedule.is_some() && self.passphrase_file.is_some()
     }
 
     /// Whether the user has explicitly turned volume backups off.
@@ -180,7 +171,7 @@ impl Backups {
             "--backup-volumes needs --backup-passphrase-file: the data is encrypted with it"
         );
         ensure!(
-            !settings.backup_encrypt_state() || passphrase_file.is_some(),
+            settings.backup_encrypt_state != Some(true) || passphrase_file.is_some(),
             "--backup-encrypt-state needs --backup-passphrase-file: the state is encrypted with it"
         );
         let location = match (&settings.backup_dir, &settings.backup_s3_bucket) {
@@ -225,7 +216,8 @@ impl Backups {
             retention: Retention::from_settings(settings)?,
             verified_bytes_a_day: u64::from(settings.backup_verify_budget()) << 20,
             is_read_only: settings.backup_read_only(),
-            encrypts_state: settings.backup_encrypt_state(),
+            encrypts_state: passphrase_file.is_some()
+                && settings.backup_encrypt_state != Some(false),
             location,
         };
         Ok(Backups { schedule: Some(schedule), passphrase_file, volumes })
@@ -425,36 +417,36 @@ mod tests {
     }
 
     #[test]
-    fn a_count_that_is_given_turns_the_default_tiers_off() {
+    fn no_setting_of_retention_changes_another() {
         for (yaml, expected) in [
             ("", [24, 24, 7, 4, 3]),
             ("backup-keep-monthly: 12", [24, 24, 7, 4, 12]),
-            ("backup-retention: 24", [24, 0, 0, 0, 0]),
-            ("backup-retention: 2, backup-keep-daily: 5", [2, 0, 5, 0, 0]),
+            ("backup-retention: 26", [26, 24, 7, 4, 3]),
+            ("backup-retention: 2, backup-keep-daily: 0", [2, 24, 0, 4, 3]),
         ] {
             let kept = check(&format!("backup-dir: /b, {yaml}")).unwrap().unwrap().retention;
             let found = [kept.last.get(), kept.hourly, kept.daily, kept.weekly, kept.monthly];
             assert_eq!(found, expected, "{yaml}");
-            assert_eq!(kept.deleted_claims.is_zero(), yaml.contains("retention"), "{yaml}");
+            assert_eq!(kept.deleted_claims, Duration::from_hours(720), "{yaml}");
         }
     }
 
     #[test]
-    fn volumes_follow_the_flag_and_then_the_cluster() {
-        for (yaml, expected) in [
-            ("backup-dir: /b, backup-passphrase-file: /p", [false, true]),
-            ("backup-dir: /b, backup-passphrase-file: /p, backup-volumes: true", [true; 2]),
-            ("backup-dir: /b, backup-passphrase-file: /p, backup-volumes: false", [false; 2]),
-            ("backup-dir: /b", [false; 2]),
-            ("backup-volumes: false", [false; 2]),
+    fn a_destination_with_a_passphrase_takes_volumes_and_is_encrypted() {
+        let both = "backup-dir: /b, backup-passphrase-file: /p";
+        for (yaml, has_volumes, encrypts_state) in [
+            (both, true, true),
+            (&format!("{both}, backup-volumes: true, backup-encrypt-state: true"), true, true),
+            (&format!("{both}, backup-volumes: false"), false, true),
+            (&format!("{both}, backup-encrypt-state: false"), true, false),
+            ("backup-dir: /b", false, false),
+            ("backup-passphrase-file: /p", false, false),
+            ("backup-volumes: false", false, false),
         ] {
             let settings = serde_saphyr::from_str(&format!("{{{yaml}}}")).unwrap();
             let backups = Backups::from_settings(&settings).unwrap();
-            assert_eq!(
-                [false, true].map(|default| backups.has_volumes(default)),
-                expected,
-                "{yaml}"
-            );
+            assert_eq!(backups.has_volumes(), has_volumes, "{yaml}");
+            assert_eq!(backups.encrypts_state(), encrypts_state, "{yaml}");
         }
     }
 

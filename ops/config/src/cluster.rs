@@ -50,7 +50,7 @@ pub struct Fixed {
     pub node_cidr_mask_size_ipv6: u8,
     /// Whether Secrets are encrypted at rest from the first write on.
     pub encrypts_secrets: bool,
-    /// The default of `--backup-volumes`.
+    /// The default of `--backup-volumes` on servers of 0.4.0, which a rollback brings back.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backs_up_volumes: bool,
 }

@@ -31,6 +31,8 @@ pub(crate) trait Host: Send + Sync + 'static {
     fn name(&self) -> &str;
     /// The store of a server.
     fn store(&self) -> Option<&Store>;
+    /// Lets a server's cluster version rise to `max`, even if the future is dropped.
+    async fn allow_cluster_version(&self, _max: Option<u32>) {}
     /// Waits until this process does all of its work.
     async fn ready(&self);
     async fn send(&self, report: &Report) -> Result<(), Error>;
@@ -180,8 +182,8 @@ impl Follower<'_> {
             }
             Action::RaiseClusterVersion => {
                 // Do not await between these two calls, or the next order could cancel the second.
-                if let (true, Some(store)) = (self.process.free_cluster_version()?, store) {
-                    store.allow_cluster_version(self.process.cluster_version_max);
+                if self.process.free_cluster_version()? {
+                    self.host.allow_cluster_version(self.process.cluster_version_max).await;
                 }
             }
         }

@@ -4,6 +4,7 @@ use anyhow::Result;
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::{Method, Request};
 use k8s_openapi::api::core::v1::Secret;
 use kontiki_api::{Status, user::UserInfo};
@@ -23,12 +24,16 @@ use crate::{
     wire::{Order, Report},
 };
 
+/// Lets the cluster version rise to a limit. It acts when its future is first polled.
+pub type AllowVersion = Box<dyn Fn(Option<u32>) -> BoxFuture<'static, ()> + Send + Sync>;
+
 /// Mounts the agents' order endpoint, and follows upgrade orders once the API is ready. `client`
 /// must have administrator rights.
 pub fn start(
     name: &str,
     with_agent: bool,
     store: &Store,
+    allow_version: AllowVersion,
     api: &ApiServer,
     client: &Client,
     tasks: &Tasks,
@@ -38,6 +43,7 @@ pub fn start(
     let server = Server {
         name: name.to_owned(),
         store: store.clone(),
+        allow_version,
         worker: with_agent.then(|| Worker::new(name, &client)),
         client,
     };
@@ -54,9 +60,16 @@ pub fn start(
 
 /// Follows upgrade orders on a witness whose store is ready. `client` connects to the other servers
 /// with administrator rights.
-pub fn start_witness(name: &str, store: &Store, client: &Client, tasks: &Tasks) {
+pub fn start_witness(
+    name: &str,
+    store: &Store,
+    allow_version: AllowVersion,
+    client: &Client,
+    tasks: &Tasks,
+) {
     let client = client.clone();
-    follow(Server { name: name.to_owned(), store: store.clone(), worker: None, client }, tasks);
+    let store = store.clone();
+    follow(Server { name: name.to_owned(), store, allow_version, worker: None, client }, tasks);
 }
 
 fn follow(server: Server, tasks: &Tasks) {
@@ -75,6 +88,7 @@ struct Server {
     name: String,
     client: Client,
     store: Store,
+    allow_version: AllowVersion,
     worker: Option<Worker>,
 }
 
@@ -86,6 +100,10 @@ impl Host for Server {
 
     fn store(&self) -> Option<&Store> {
         Some(&self.store)
+    }
+
+    async fn allow_cluster_version(&self, max: Option<u32>) {
+        (self.allow_version)(max).await;
     }
 
     async fn ready(&self) {

@@ -143,9 +143,9 @@ async fn backups_are_incremental_and_restored_exactly_and_damage_is_found() {
     let [image, copy] = ["image", "copy"].map(|name| directory.path().join(name));
     assert!(Repository::open(memory.clone(), "r", "right").await.unwrap().is_none());
     assert!(Repository::open(memory.clone(), "r/../s", "right").await.is_err());
-    Repository::create(memory.clone(), "r", "right", SIZE as u64).await.unwrap();
+    Repository::create(memory.clone(), "r", "caf\u{e9}", SIZE as u64).await.unwrap();
     assert!(Repository::open(memory.clone(), "r", "wrong").await.unwrap().is_none());
-    let repository = Repository::open(memory.clone(), "r", "right").await.unwrap().unwrap();
+    let repository = Repository::open(memory.clone(), "r", "cafe\u{301}").await.unwrap().unwrap();
 
     let error = back_up(&repository, directory.path()).await.unwrap_err();
     assert!(error.to_string().starts_with("cannot read the image"), "{error}");

@@ -1,5 +1,8 @@
 //! Which claims a backup covers, and when each was last saved.
 
+use std::collections::BTreeMap;
+
+use anyhow::Result;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kontiki_api::{Object, local_volumes::NODE_LABEL};
 use kontiki_base::tasks::Tasks;
@@ -26,6 +29,19 @@ pub(super) fn has_data_of(volume: &PersistentVolume, claim: &PersistentVolumeCla
     bound.is_some_and(|bound| bound.uid == claim.metadata.uid)
         && data_node(volume).is_some()
         && is_made(volume)
+}
+
+/// Returns the claims whose data a backup of volumes would have, as `NAMESPACE/NAME`.
+pub(super) async fn with_data(client: &Client) -> Result<Vec<String>> {
+    let all = ListOptions::default();
+    let volumes = client.list::<PersistentVolume>(&all).await?.items;
+    let volumes: BTreeMap<_, _> = volumes.iter().map(|volume| (volume.name(), volume)).collect();
+    let mut claims = client.list::<PersistentVolumeClaim>(&all).await?.items;
+    claims.retain(|claim| {
+        let volume = wanted_volume(claim).and_then(|name| volumes.get(name));
+        volume.is_some_and(|volume| has_data_of(volume, claim))
+    });
+    Ok(claims.iter().map(|claim| format!("{}/{}", claim.namespace(), claim.name())).collect())
 }
 
 /// The backup status of claims. Every server tracks it, so that all servers report the same values.

@@ -4,26 +4,23 @@ use std::{path::PathBuf, sync::Once, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
-use kontiki_api::cluster_version::Feature;
 use kontiki_apiserver::storage::Keys;
 use kontiki_base::digest::sha256;
 use kontiki_config::{CLUSTER_ATTACHMENT, ClusterSettings, Server};
 use kontiki_pki::{Directory, restored_keyring};
 use kontiki_raft::{
-    Consistency, KeyRange, RangeRequest, Store,
+    Store,
     backup::{Attachment, Backup},
 };
 use tokio::sync::Mutex;
 
-use super::line::Line;
+use super::{line::Line, record};
 use crate::{encrypted_keys, encrypted_keys::SECRETS, protection, protection::Protection};
 
 /// The maximum number of checkpoint attempts. An attempt is repeated if a key rotation happens
 /// during it.
 const ATTEMPTS_MAX: usize = 4;
 const RESTORE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// The timeout for a new cluster to reach the required cluster version.
-const VERSION_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The sources from which one server builds its backups.
 pub(super) struct BackupSource {
@@ -63,19 +60,9 @@ impl BackupSource {
         checked.unwrap_or(Ok(())).context("--backup-passphrase-file")
     }
 
-    /// Whether `--backup-encrypt-state` is set. Fails if it is set but the cluster version does not
-    /// allow it.
-    pub(super) async fn encrypts_state(&self) -> Result<bool> {
-        if self.encrypts_state {
-            let needed = Feature::EncryptedState.since();
-            let reached = self.store.wait_cluster_version(needed);
-            ensure!(
-                tokio::time::timeout(VERSION_WAIT_MAX, reached).await.is_ok(),
-                "--backup-encrypt-state needs cluster version {needed}: finish `kontiki upgrade`, \
-                 or remove that setting"
-            );
-        }
-        Ok(self.encrypts_state)
+    /// Whether scheduled backups are encrypted as a whole.
+    pub(super) fn encrypts_state(&self) -> bool {
+        self.encrypts_state
     }
 
     /// Whether backups contain plaintext Secrets although a passphrase is set.
@@ -180,9 +167,7 @@ impl BackupSource {
             }
         };
         tokio::time::timeout(RESTORE_WAIT_MAX, wait).await.context(protection::RESTORE_PENDING)?;
-        let mut request = RangeRequest::new(KeyRange::key(Keys::default().keyring()));
-        request.consistency = Consistency::Serializable;
-        Ok(self.store.range(request).await?.kvs.pop().map(|kv| kv.value))
+        Ok(record::applied(&self.store, &Keys::default().keyring()).await?.0)
     }
 
     async fn sealed_keys(&self, passphrase: String) -> Result<Bytes> {

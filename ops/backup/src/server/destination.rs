@@ -29,10 +29,9 @@ impl Upload {
         let mut file = Stored { name: Name::from_manifest(&backup.manifest), bytes: backup.bytes };
         let mut chunks = backup.boxed();
         if let Some(passphrase) = passphrase.clone() {
-            let plain_bytes = file.bytes;
-            let encrypt = move || encrypted_state::encrypt(chunks, plain_bytes, &passphrase);
+            let encrypt = move || encrypted_state::encrypt(chunks, &passphrase);
             chunks = tokio::task::spawn_blocking(encrypt).await??;
-            file.bytes = encrypted_state::encrypted_bytes(plain_bytes);
+            file.bytes = encrypted_state::encrypted_bytes(file.bytes);
         }
         Ok(Upload { file, chunks, passphrase })
     }

@@ -88,7 +88,7 @@ impl fmt::Display for Directory {
 }
 
 /// The files whose name is that of a backup followed by `suffix`.
-fn find(directory: &Path, suffix: &str) -> Result<Vec<Stored>> {
+pub(super) fn find(directory: &Path, suffix: &str) -> Result<Vec<Stored>> {
     let failed = || format!("cannot list {}", directory.display());
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -173,7 +173,8 @@ fn check_space(needed: u64, available: u64, capacity: u64) -> Result<()> {
     ensure!(
         capacity == 0 || available >= needed.saturating_add(free),
         "the disk is too full: {:.1} MiB are available, the backup needs {:.1} MiB more, and {:.1} \
-         MiB must stay free; make room, or delete old backups and lower --backup-retention",
+         MiB must stay free; make room, or delete old backups and lower --backup-retention and \
+         --backup-keep-*",
         mebibytes(available),
         mebibytes(needed),
         mebibytes(free)

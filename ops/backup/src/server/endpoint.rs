@@ -17,7 +17,11 @@ use kontiki_routes::{Handler, HandlerResult, Route, decode, json};
 use serde::Serialize;
 
 use super::{
-    contents::BackupSource, destination::Destination, name::Summary, record, record::Record,
+    contents::BackupSource,
+    destination::{Destination, Upload},
+    name::Summary,
+    record,
+    record::Record,
 };
 use crate::encrypted_keys;
 
@@ -92,10 +96,11 @@ impl Endpoint {
             self.store.read_index().await.map_err(unavailable)?;
         }
         let keys = passphrase.is_some();
-        let backup = self.contents.take(passphrase).await.map_err(unavailable)?;
+        let backup = self.contents.take(passphrase.clone()).await.map_err(unavailable)?;
         let revision = backup.manifest.revision;
+        let upload = Upload::new(backup, passphrase).await.map_err(unavailable)?;
         tracing::info!(%revision, keys, "sending a backup to {}", user.name);
-        Ok(Body::stream(backup.map_err(Into::into)))
+        Ok(Body::stream(upload.chunks.map_err(Into::into)))
     }
 }
 

@@ -1,6 +1,6 @@
 //! `/kontiki/v1/backup-runs`: GET returns an [`Overview`], and POST queues an order before it
 //! returns the overview. PUT pins and DELETE unpins `?backup=BACKUP`; both return the backup's
-//! name.
+//! name. Without a destination, the backups are the local snapshots of the server that answers.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -9,21 +9,23 @@ use bytes::Bytes;
 use http::{Method, Request};
 use kontiki_api::{Status, cluster_version::Feature, user::UserInfo};
 use kontiki_base::query::Query;
+use kontiki_client::Client;
 use kontiki_raft::Store;
 use kontiki_repository::Objects;
 use kontiki_routes::{Handler, HandlerResult, Route, decode, json};
 
 use super::{
     abandoned, catalog,
-    claims::Claims,
+    claims::{self, Claims},
     contents::BackupSource,
     destination::Destination,
     endpoint::unavailable,
     inventory::{Inventory, pin_key},
+    local::LocalSnapshots,
     name::{Name, Stored},
     queue, record, select,
 };
-use crate::runs::{BackupStatus, Overview};
+use crate::runs::{BackupStatus, Job, Order, Overview, Run, RunResult};
 
 pub(super) struct Runs {
     pub(super) store: Store,
@@ -33,14 +35,19 @@ pub(super) struct Runs {
     pub(super) interval: Duration,
     /// `None` if volumes are not backed up.
     pub(super) claims: Option<Claims>,
+    pub(super) declines_volumes: bool,
+    pub(super) client: Client,
+    pub(super) server: String,
+    pub(super) local: Arc<LocalSnapshots>,
 }
 
 impl Handler for Runs {
     async fn handle(&self, _: Route, user: &UserInfo, request: &Request<Bytes>) -> HandlerResult {
+        let query = Query::parse(request.uri().query().unwrap_or_default());
+        let order: Option<Order> =
+            (request.method() == Method::POST).then(|| decode(request)).transpose()?;
         let Some(destination) = &self.destination else {
-            return Err(Status::bad_request(
-                "backups have no destination: give all servers --backup-dir or --backup-s3-bucket",
-            ));
+            return json(&Box::pin(self.without_destination(order, &query)).await?);
         };
         self.require(Feature::VolumeData)?;
         let method = request.method();
@@ -49,14 +56,13 @@ impl Handler for Runs {
                 "this server only restores from {destination}, because it has --backup-read-only"
             )));
         }
-        let query = Query::parse(request.uri().query().unwrap_or_default());
+        let left_out = self.left_out(order).await?;
+        if let Some(order) = order {
+            queue::add(&self.store, order).await.map_err(unavailable)?;
+            tracing::info!(job = ?order.job, "run requested by {}", user.name);
+        }
         match *method {
-            Method::GET => {}
-            Method::POST => {
-                let order = decode(request)?;
-                queue::add(&self.store, order).await.map_err(unavailable)?;
-                tracing::info!(job = ?order.job, "run requested by {}", user.name);
-            }
+            Method::GET | Method::POST => {}
             Method::PUT | Method::DELETE => {
                 let is_pinned = method == Method::PUT;
                 let wanted = query.get("backup").unwrap_or_default();
@@ -79,11 +85,57 @@ impl Handler for Runs {
             backups,
             verified: last.and_then(|record| record.verified),
             read_only: self.is_read_only,
+            left_out,
+            local_folder: None,
         })
     }
 }
 
 impl Runs {
+    async fn without_destination(
+        &self,
+        order: Option<Order>,
+        query: &Query,
+    ) -> Result<Overview, Status> {
+        let mut overview = Overview {
+            left_out: self.left_out(order).await?,
+            local_folder: Some(format!("{} on {}", self.local.folder().display(), self.server)),
+            ..Overview::default()
+        };
+        if let Some(order) = order.filter(|order| order.job == Job::Backup) {
+            self.store.read_index().await.map_err(unavailable)?;
+            let name = self.local.take("a command").await.map_err(unavailable)?;
+            let result = RunResult {
+                backup: Some(name.time),
+                name: Some(name.to_string()),
+                ..RunResult::default()
+            };
+            overview.runs.push(Run { order, generation: name.generation, result: Some(result) });
+        } else if query.flag("backups") {
+            let status = |Stored { name, .. }| BackupStatus {
+                name: name.to_string(),
+                time: name.time,
+                ..BackupStatus::default()
+            };
+            let snapshots = self.local.list().await.map_err(unavailable)?;
+            overview.backups = snapshots.into_iter().map(status).collect();
+        } else {
+            return Err(Status::bad_request(
+                "backups have no destination: give all servers --backup-dir or --backup-s3-bucket",
+            ));
+        }
+        Ok(overview)
+    }
+
+    /// Returns the claims that an ordered backup will lack, although nobody has decided so.
+    async fn left_out(&self, order: Option<Order>) -> Result<Vec<String>, Status> {
+        let is_backup = order.is_some_and(|order| order.job == Job::Backup);
+        if !is_backup || self.claims.is_some() || self.declines_volumes {
+            return Ok(Vec::new());
+        }
+        Box::pin(claims::with_data(&self.client)).await.map_err(unavailable)
+    }
+
     fn require(&self, feature: Feature) -> Result<(), Status> {
         if feature.is_allowed_by(self.store.cluster_version()) {
             return Ok(());

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use http::Request;
-use kontiki_api::{cluster_version::Feature, user::UserInfo};
+use kontiki_api::user::UserInfo;
 use kontiki_config::Server;
 use kontiki_raft::Store;
 use kontiki_repository::Objects;
@@ -60,8 +60,6 @@ struct Reply {
     /// Whether `--backup-volumes=false` is given, or the destination is read-only.
     volumes_declined: bool,
     encrypts_state: bool,
-    /// Whether `--backup-encrypt-state` is set but the cluster version does not allow it yet.
-    awaits_cluster_version: bool,
     /// Whether backups contain plaintext Secrets although a passphrase is set.
     exposes_secrets: bool,
     /// Whether the marker file exists; `None` for a bucket.
@@ -87,8 +85,6 @@ impl Handler for Probe {
             volumes: self.has_volumes,
             volumes_declined: self.declines_volumes,
             encrypts_state: self.encrypts_state,
-            awaits_cluster_version: self.encrypts_state
-                && !Feature::EncryptedState.is_allowed_by(self.store.cluster_version()),
             passphrase_mistake: self
                 .contents
                 .check_new_passphrase()

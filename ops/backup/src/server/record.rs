@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use bytes::Bytes;
 use jiff::Timestamp;
 use kontiki_base::backoff::Backoff;
 use kontiki_raft::{
@@ -42,16 +43,21 @@ impl Record {
 
 /// The record as this member has it, and the store's revision.
 pub(super) async fn read(store: &Store) -> Result<(Option<Record>, Revision)> {
-    let request = RangeRequest::new(KeyRange::key(KEY));
-    let reply =
+    let (value, revision) = applied(store, KEY).await?;
+    Ok((value.and_then(|value| serde_json::from_slice(&value).ok()), revision))
+}
+
+/// The value of a key as this member has it, and the store's revision.
+pub(super) async fn applied(store: &Store, key: &str) -> Result<(Option<Bytes>, Revision)> {
+    let request = RangeRequest::new(KeyRange::key(key.to_owned()));
+    let mut reply =
         store.range(RangeRequest { consistency: Consistency::Serializable, ..request }).await?;
-    let record = reply.kvs.first().and_then(|kv| serde_json::from_slice(&kv.value).ok());
-    Ok((record, reply.revision))
+    Ok((reply.kvs.pop().map(|kv| kv.value), reply.revision))
 }
 
 /// Waits until `key` changes after the revision `after`.
-pub(super) async fn changed(store: &Store, key: &'static str, after: Revision) -> Result<()> {
-    let range = KeyRange::key(key);
+pub(super) async fn changed(store: &Store, key: &str, after: Revision) -> Result<()> {
+    let range = KeyRange::key(key.to_owned());
     let from = Some(Revision(after.0 + 1));
     let mut watch = store.watch(WatchRequest { range, from, previous: false }).await?;
     while watch.recv().await?.events.is_empty() {}

@@ -257,7 +257,7 @@ impl Scheduler {
             self.contents.check_new_passphrase()?;
         }
         self.contents.line().await?.publish(to).await?;
-        let encrypts_state = self.contents.encrypts_state().await?;
+        let encrypts_state = self.contents.encrypts_state();
         let backup = self.contents.take(passphrase.clone()).await?;
         let upload = Upload::new(backup, passphrase.clone().filter(|_| encrypts_state)).await?;
         let new = upload.file;

@@ -44,7 +44,9 @@ fn text(value: &Value) -> &str {
 
 fn summary(list: &Value) -> String {
     let place = match text(&list["destination"]) {
-        "" => "This server schedules no backups: see --backup-dir and --backup-s3-bucket.".into(),
+        "" => "This server has no destination: see --backup-dir and --backup-s3-bucket. `kontiki \
+               backup list` shows the snapshots on its own disk."
+            .into(),
         destination => format!("Backups in {destination}, as {} sees it.", text(&list["server"])),
     };
     let last = &list["last"];

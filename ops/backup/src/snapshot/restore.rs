@@ -11,7 +11,10 @@ use kontiki_membership::join::state::{DataDirectory, Origin, State};
 use kontiki_pki::{
     Directory, Secrets, keyring, keyring::Keyring, restored_keyring, restored_tokens,
 };
-use kontiki_raft::{backup, backup::Inspection};
+use kontiki_raft::{
+    backup,
+    backup::{Inspection, Restored},
+};
 use tempfile::NamedTempFile;
 
 use super::SECRETS;
@@ -20,14 +23,15 @@ use crate::{
     encrypted_keys::PassphraseArguments,
     encrypted_state,
     protection::DATA_KEYS,
-    server::{destination::Destination, line, name::Name, reader::fetch, select},
+    recover,
+    server::{destination::Destination, line, local, name::Name, reader::fetch, select},
 };
 
 #[derive(Args, Debug)]
 pub struct Arguments {
     #[command(flatten)]
     passphrase: PassphraseArguments,
-    /// The new data folder
+    /// The new data folder, or with --replace-store that of a stopped server
     #[arg(long, env = "KONTIKI_DATA_DIR", value_name = "DIR", default_value = DATA_DIR)]
     data_dir: PathBuf,
     /// Name of this host in the cluster [default: the hostname]
@@ -36,6 +40,10 @@ pub struct Arguments {
     /// Create new keys: existing agents, kubeconfigs and service account tokens stop working
     #[arg(long)]
     new_keys: bool,
+    /// Replace the store of an existing server, which keeps its keys and volumes and becomes the
+    /// only member
+    #[arg(long, conflicts_with = "new_keys")]
+    replace_store: bool,
     #[command(flatten)]
     location: LocationArguments,
     /// A file; or `latest`, a time or a name in --backup-dir or --backup-s3-bucket
@@ -43,16 +51,25 @@ pub struct Arguments {
     path: PathBuf,
 }
 
+/// A backup that can be read.
+struct Opened<'a> {
+    /// The plaintext.
+    path: &'a Path,
+    inspection: Inspection,
+}
+
 pub(super) async fn run(arguments: &Arguments) -> Result<()> {
-    let node_name = node_name(arguments.node_name.clone())?;
     let directory = DataDirectory::open(&arguments.data_dir)?;
     let at = directory.path.display();
-    if directory.state()?.is_some() {
+    let existing = directory.state()?;
+    if arguments.replace_store {
+        let is_server = existing.as_ref().is_some_and(|state| state.origin != Origin::Agent);
+        ensure!(is_server, "{at} is not the data folder of a server; leave out --replace-store");
+        recover::refuse_unmounted(&directory.path)?;
+    } else if existing.is_some() {
         bail!(
-            "{at} is the data folder of an existing server. To replace that server, disable its \
-             service, reboot to end its pods, rename the folder, and restore to {at} again. Before \
-             the start, move kubelet/local-volumes back from the renamed folder, since it has the \
-             newest data of the volumes, and also `images` and `manifests`"
+            "{at} is the data folder of an existing server or agent. To set a server back to this \
+             backup, make sure that the other servers stay off, and give --replace-store"
         );
     }
     let downloaded =
@@ -62,43 +79,16 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
     let decrypted = encrypted_state::decrypt_file(&arguments.path, &directory.path, passphrase)?;
     let copy = downloaded.as_ref().or(decrypted.as_ref());
     let path = copy.map_or(arguments.path.as_path(), NamedTempFile::path);
-    let inspection = backup::inspect(path)?;
-    let pki = Directory::new(&directory.path);
-    let secrets = secrets(arguments, &inspection, &pki)?;
-    let own = secrets.clone().or(pki.load()?);
-    // The keys are decrypted first, so that a wrong passphrase leaves no store behind.
-    let former = if arguments.new_keys { sealed_secrets(arguments, &inspection)? } else { None };
-    // Without this folder, `mv OLD/kubelet/local-volumes NEW/kubelet/` would rename the volumes'
-    // folder to `kubelet`, and their data would count as lost.
-    std::fs::create_dir_all(directory.path.join("kubelet"))
-        .with_context(|| format!("cannot create {at}/kubelet"))?;
-    restored_tokens::mark(&directory.path)?;
-    let (inspection, restored) = backup::restore(path, &directory.path.join("store"), &node_name)?;
+    let opened = Opened { path, inspection: backup::inspect(path)? };
     let file_name = arguments.path.file_name().unwrap_or_default().to_string_lossy();
-    let is_scheduled = downloaded.is_some() || Name::parse(&file_name).is_some();
-    line::record_fork(&directory.path, inspection.manifest.generation, is_scheduled, &restored)?;
-    let lacks_keys = match &own {
-        Some(own) => !keep_data_keys(&directory.path, &inspection, own, former.as_ref())?,
-        None => false,
+    let is_scheduled = (downloaded.is_some() || Name::parse(&file_name).is_some())
+        && !local::is_local(&opened.inspection);
+    let restored = match existing {
+        Some(state) => replace_store(arguments, &directory, &opened, state)?,
+        None => create(arguments, &directory, &opened)?,
     };
-    if let Some(secrets) = &secrets {
-        pki.save(secrets)?;
-    }
-    save_settings(&directory, &inspection, node_name)?;
-    if own.is_none() {
-        Output.note(&format!(
-            "The cluster's keys are not in this backup: before the server is started, put the \
-             `pki` folder of a former server at {}. If none is left, restore into another folder \
-             with --new-keys.",
-            directory.path.join("pki").display()
-        ));
-    }
-    if lacks_keys {
-        Output.note(&format!("The server will not start yet: {}.", keyring::OTHER_KEYS));
-        if attachment(&inspection, SECRETS).is_some() {
-            Output.note("To keep the Secrets, restore into another folder with --passphrase-file.");
-        }
-    }
+    let parent = opened.inspection.manifest.generation;
+    line::record_fork(&directory.path, parent, is_scheduled, &restored)?;
     if downloaded.is_some() {
         Output
             .line("For lost local volumes, run `kontiki volume recover NODE` after the start.")?;
@@ -110,30 +100,110 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
     ))
 }
 
-fn save_settings(
+/// Fills a new data directory.
+fn create(
+    arguments: &Arguments,
     directory: &DataDirectory,
-    inspection: &Inspection,
-    node_name: String,
-) -> Result<()> {
-    match attachment(inspection, CLUSTER_ATTACHMENT) {
-        Some(text) => {
-            let cluster: ClusterSettings =
-                serde_json::from_slice(text).context("the cluster's settings in the backup")?;
-            let servers = Vec::new();
-            directory.save_state(&State {
-                origin: Origin::Founder,
-                node_name,
-                cluster,
-                servers,
-            })?;
-        }
+    opened: &Opened<'_>,
+) -> Result<Restored> {
+    let node_name = node_name(arguments.node_name.clone())?;
+    let inspection = &opened.inspection;
+    let pki = Directory::new(&directory.path);
+    let secrets = secrets(arguments, inspection, &pki)?;
+    let own = secrets.clone().or(pki.load()?);
+    // The keys are decrypted first, so that a wrong passphrase leaves no store behind.
+    let former = if arguments.new_keys { sealed_secrets(arguments, inspection)? } else { None };
+    // Without this folder, `mv OLD/kubelet/local-volumes NEW/kubelet/` would rename the volumes'
+    // folder to `kubelet`, and their data would count as lost.
+    let kubelet = directory.path.join("kubelet");
+    std::fs::create_dir_all(&kubelet)
+        .with_context(|| format!("cannot create {}", kubelet.display()))?;
+    restored_tokens::mark(&directory.path)?;
+    let store = directory.path.join("store");
+    let (_, restored) = backup::restore(opened.path, &store, &node_name)?;
+    let lacks_keys = match &own {
+        Some(own) => !keep_data_keys(&directory.path, &store, opened, own, former.as_ref())?,
+        None => false,
+    };
+    if let Some(secrets) = &secrets {
+        pki.save(secrets)?;
+    }
+    match settings(inspection)? {
+        Some(cluster) => save_founder(directory, node_name, cluster)?,
         None => Output.note(
             "The backup does not say which networks the cluster used: start the server with the \
              same --cluster-cidr, --service-cidr and so on as before, if they were not the \
              defaults.",
         ),
     }
-    Ok(())
+    if own.is_none() {
+        Output.note(&format!(
+            "The cluster's keys are not in this backup: before the server is started, put the \
+             `pki` folder of a former server at {}. If none is left, restore into another folder \
+             with --new-keys.",
+            directory.path.join("pki").display()
+        ));
+    }
+    if lacks_keys {
+        Output.note(&format!("The server will not start yet: {}.", keyring::OTHER_KEYS));
+        if attachment(inspection, SECRETS).is_some() {
+            Output.note("To keep the Secrets, restore into another folder with --passphrase-file.");
+        }
+    }
+    Ok(restored)
+}
+
+/// Replaces the store of an existing server, and keeps the previous one.
+fn replace_store(
+    arguments: &Arguments,
+    directory: &DataDirectory,
+    opened: &Opened<'_>,
+    state: State,
+) -> Result<Restored> {
+    let data_dir = &directory.path;
+    let inspection = &opened.inspection;
+    // A damaged store cannot tell its cluster, but its snapshots can.
+    ensure!(
+        local::newest(data_dir).is_none_or(|name| name.cluster == inspection.manifest.cluster),
+        "the backup is of another cluster than this server; restore it into a new data folder"
+    );
+    let own = Directory::new(data_dir).load()?;
+    let own = own.context("the data folder has no `pki`; restore into a new data folder")?;
+    let former = sealed_secrets(arguments, inspection)?;
+    let cluster = settings(inspection)?.unwrap_or(state.cluster);
+    let scratch = super::scratch(data_dir)?;
+    let unpacked = scratch.path().join("store");
+    let (_, Restored { before, .. }) = backup::restore(opened.path, &unpacked, &state.node_name)?;
+    ensure!(
+        keep_data_keys(data_dir, &unpacked, opened, &own, former.as_ref())?,
+        "this server's keys do not decrypt the Secrets in the backup; give --passphrase-file, or \
+         restore into a new data folder"
+    );
+    restored_tokens::mark(data_dir)?;
+    // A recovery replaces a store atomically, even one that is a mount point.
+    let survivor = backup::survey(&unpacked)?;
+    let (recovered, kept) = backup::recover(&survivor, &data_dir.join("store"), &state.node_name)?;
+    save_founder(directory, state.node_name, cluster)?;
+    recover::note_kept(kept.as_deref());
+    Ok(Restored { before, ..recovered })
+}
+
+fn settings(inspection: &Inspection) -> Result<Option<ClusterSettings>> {
+    let settings = attachment(inspection, CLUSTER_ATTACHMENT).map(serde_json::from_slice);
+    settings.transpose().context("the cluster's settings in the backup")
+}
+
+fn save_founder(
+    directory: &DataDirectory,
+    node_name: String,
+    cluster: ClusterSettings,
+) -> Result<()> {
+    directory.save_state(&State {
+        origin: Origin::Founder,
+        node_name,
+        cluster,
+        servers: Vec::new(),
+    })
 }
 
 /// Downloads the selected backup. Returns `None` if the argument is a local file, or if no
@@ -196,20 +266,28 @@ fn sealed_secrets(arguments: &Arguments, inspection: &Inspection) -> Result<Opti
 /// restored keyring. Returns whether the server will be able to read the Secrets.
 fn keep_data_keys(
     data_dir: &Path,
-    inspection: &Inspection,
+    store: &Path,
+    opened: &Opened<'_>,
     own: &Secrets,
     former: Option<&Secrets>,
 ) -> Result<bool> {
-    let Some(stored) = keyring::stored_in(&data_dir.join("store"))? else { return Ok(true) };
+    let Some(stored) = keyring::stored_in(store)? else { return Ok(true) };
     if !keyring::encrypts_secrets(&stored) || Keyring::open(&stored, own).is_ok() {
         return Ok(true);
     }
-    let encryption = match (attachment(inspection, DATA_KEYS), former) {
+    let encryption = match (attachment(&opened.inspection, DATA_KEYS), former) {
         (Some(keys), _) => {
             serde_json::from_slice(keys).context("the keys in the backup are damaged")?
         }
         (None, Some(former)) => Keyring::open(&stored, former)?.encryption,
-        (None, None) => return Ok(false),
+        (None, None) => {
+            let is_local = local::is_local(&opened.inspection);
+            let keys = local::keys::next_to(opened.path, own).filter(|_| is_local);
+            if keys.is_none() {
+                return Ok(false);
+            }
+            keys
+        }
     };
     restored_keyring::save(data_dir, &Keyring { encryption, ..Keyring::new(own.clone()) })?;
     Ok(true)

@@ -2,8 +2,8 @@
 
 use std::{
     fs,
-    fs::{OpenOptions, Permissions},
-    io::Write,
+    fs::{File, OpenOptions, Permissions},
+    io::{self, Write},
     os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
 };
@@ -11,6 +11,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
+use futures::{StreamExt, TryStreamExt};
 use http::Method;
 use http_body_util::BodyExt;
 use kontiki_command::{
@@ -32,7 +33,11 @@ use kontiki_routes::paths::{SECRETS_PATH, SNAPSHOT_PATH};
 
 use super::SECRETS;
 use crate::{
-    encrypted_keys, encrypted_keys::PassphraseArguments, protection, protection::Protection,
+    encrypted_keys,
+    encrypted_keys::PassphraseArguments,
+    encrypted_state::{self, Chunks},
+    protection,
+    protection::Protection,
 };
 
 #[derive(Args, Debug)]
@@ -62,12 +67,13 @@ pub(super) async fn run(arguments: Arguments) -> Result<()> {
     let partial = path.with_added_extension("partial");
     kontiki_files::remove_if_exists(&partial)?;
     let written = if arguments.offline {
-        offline(arguments.connection.data_dir(), passphrase.as_deref(), &partial)
+        offline(arguments.connection.data_dir(), passphrase.as_deref(), &partial).await
     } else {
         let session = arguments.connection.open()?;
         online(&session, passphrase.as_deref(), arguments.stale, &partial).await
     };
-    let checked = written.and_then(|()| Ok(backup::inspect(&partial)?));
+    let checked =
+        written.and_then(|()| encrypted_state::inspect_file(&partial, || Ok(passphrase.clone())));
     // What is left of it may have filled the disk.
     let Inspection { manifest, attachments, .. } =
         checked.inspect_err(|_| drop(fs::remove_file(&partial)))?;
@@ -79,13 +85,14 @@ pub(super) async fn run(arguments: Arguments) -> Result<()> {
     }
     if protection != Protection::Passphrase {
         Output.note(
-            "The cluster's keys are not in this backup: give --passphrase-file to put them in, or \
-             keep a copy of a server's `pki` folder somewhere safe.",
+            "The cluster's keys are not in this backup: give --passphrase-file to put them in and \
+             to encrypt the file, or keep a copy of a server's `pki` folder somewhere safe.",
         );
     } else if passphrase.is_none() {
         Output.note(
             "The cluster's keys are in this backup, encrypted with the server's \
-             --backup-passphrase-file. Keep that passphrase elsewhere too: a restore needs it.",
+             --backup-passphrase-file. Keep that passphrase elsewhere too: a restore needs it. The \
+             objects other than Secrets are readable, unless you give --passphrase-file.",
         );
     }
     let Manifest { revision, keys, .. } = manifest;
@@ -112,7 +119,15 @@ pub(crate) async fn online(
         attachments.push(wire::Attachment { name: SECRETS.to_owned(), contents });
     }
     let request = serde_json::to_vec(&SnapshotRequest { attachments, stale })?;
-    let mut body = session.post(SNAPSHOT_PATH, request).await?;
+    let body = session.post(SNAPSHOT_PATH, request).await?;
+    write(body.into_data_stream().map_err(io::Error::other).boxed(), passphrase, path).await
+}
+
+/// Writes a backup to a new file. With a passphrase, no plaintext reaches that file's disk.
+async fn write(mut chunks: Chunks, passphrase: Option<&str>, path: &Path) -> Result<()> {
+    if let Some(passphrase) = passphrase {
+        chunks = encrypted_state::encrypt(chunks, passphrase)?;
+    }
     let failed = || format!("cannot write {}", path.display());
     let mut file = OpenOptions::new()
         .write(true)
@@ -120,16 +135,13 @@ pub(crate) async fn online(
         .mode(0o600)
         .open(path)
         .with_context(failed)?;
-    while let Some(frame) = body.frame().await {
-        let frame = frame.context("the backup was interrupted")?;
-        if let Ok(piece) = frame.into_data() {
-            file.write_all(&piece).with_context(failed)?;
-        }
+    while let Some(chunk) = chunks.try_next().await.context("the backup was interrupted")? {
+        file.write_all(&chunk).with_context(failed)?;
     }
     file.sync_all().with_context(failed)
 }
 
-fn offline(directory: &Path, passphrase: Option<&str>, path: &Path) -> Result<()> {
+async fn offline(directory: &Path, passphrase: Option<&str>, path: &Path) -> Result<()> {
     let directory = DataDirectory::open(directory)?;
     kontiki_membership::server::rejoin::mounts::refuse_missing(&directory.path)?;
     let mut attachments = Vec::new();
@@ -151,12 +163,18 @@ fn offline(directory: &Path, passphrase: Option<&str>, path: &Path) -> Result<()
         let stored = keyring::stored_in(saved)?;
         protection::without_passphrase(stored.as_deref(), is_from_start, &directory.path)
     };
-    backup::save_directory(&directory.path.join("store"), path, |saved| {
+    // The plaintext that is to be encrypted stays on the store's disk.
+    let scratch = passphrase.map(|_| super::scratch(&directory.path)).transpose()?;
+    let plain = scratch.as_ref().map_or(path.to_owned(), |scratch| scratch.path().join("backup"));
+    backup::save_directory(&directory.path.join("store"), &plain, |saved| {
         if passphrase.is_none() {
-            attachments.extend(data_keys(saved).map_err(std::io::Error::other)?);
+            attachments.extend(data_keys(saved).map_err(io::Error::other)?);
         }
         Ok(attachments)
     })?;
+    if passphrase.is_some() {
+        return write(encrypted_state::chunks_of(File::open(plain)?), passphrase, path).await;
+    }
     fs::set_permissions(path, Permissions::from_mode(0o600))
         .with_context(|| format!("cannot restrict {}", path.display()))
 }

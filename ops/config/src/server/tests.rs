@@ -26,7 +26,7 @@ fn the_example_for_production_is_valid_and_backs_up_volumes_to_s3() {
         crate::read_layers_with_warnings(Some(example.as_ref()), &flags).unwrap();
     assert_eq!(warnings, [""; 0]);
     let backups = Server::from_settings(settings).unwrap().backups;
-    assert!(backups.has_volumes(false));
+    assert!(backups.has_volumes());
     assert!(matches!(backups.schedule.unwrap().location, crate::backups::Location::S3(_)));
 }
 

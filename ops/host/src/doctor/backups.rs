@@ -162,13 +162,7 @@ fn hindrances(replies: &Replies<'_>) -> Vec<Finding> {
     if any_has("exposesSecrets") {
         findings.push(Finding::warning(
             "Secrets are readable in backups without the passphrase, since the cluster does not encrypt them",
-            "run `kontiki rotate encryption-key --compact`",
-        ));
-    }
-    if any_has("awaitsClusterVersion") {
-        findings.push(Finding::error(
-            "no backups are taken, since --backup-encrypt-state needs a later cluster version",
-            "finish `kontiki upgrade` and remove --cluster-version, or remove that setting",
+            "remove `backup-encrypt-state: false`, or run `kontiki rotate encryption-key --compact`",
         ));
     }
     for backup in servers_by(replies, "abandoned").keys() {

@@ -25,13 +25,14 @@ use crate::listing::names;
 
 /// Directories on which an administrator may have mounted a disk. The disk stays mounted, and keeps
 /// the files of others.
-const DISKS: [&str; 11] = [
+const DISKS: [&str; 12] = [
     "kubelet",
     "kubelet/containerd",
     "kubelet/containerd/root",
     "kubelet/local-volumes",
     "kubelet/pods",
     "kubelet/root-dir",
+    "local-snapshots",
     kontiki_bundle::DIRECTORY,
     "store",
     "store/log",
@@ -370,6 +371,10 @@ mod tests {
             "kubelet/plugins/kubernetes.io/csi/data",
             "kubelet/pod-logs/default_web_0123456789abcdef0123456789abcdef/0.log",
             "kubelet/pods/0123456789abcdef0123456789abcdef/etc-hosts",
+            "local-snapshots/keyring",
+            "local-snapshots/kontiki-00000000000000ab-1-20260101T000000Z-7.backup",
+            "local-snapshots/kontiki-00000000000000ab-1-20260101T120000Z-9.backup.partial",
+            "local-snapshots/release.json",
             "store/log/LOG.old.1767225600000000",
             "store/snapshots/000002.tmp/000012.sst",
             "store/state/000001/OPTIONS-000007",
@@ -391,6 +396,7 @@ mod tests {
             "kubelet/plugins/shop.jar",
             "kubelet/pod-logs/saved_2026",
             "kubelet/pods/2026/a.mp3",
+            "local-snapshots/notes",
             "store/log/20260101.log",
             "store/log/pg_wal/1",
             "store/snapshots/202601/1.jpg",

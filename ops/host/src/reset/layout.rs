@@ -143,6 +143,7 @@ pub(super) fn is_ours(name: &str) -> bool {
         "importing",
         "kubelet",
         linked_settings::RECORD,
+        "local-snapshots",
         "lock",
         "manifests",
         "member.json",

@@ -1,4 +1,4 @@
-//! The names that any release gives to the entries below `kubelet` and `store`.
+//! The names that any release gives to the entries below `kubelet`, `local-snapshots` and `store`.
 
 use std::path::Path;
 
@@ -89,6 +89,11 @@ pub(super) fn rule(directory: &str, is_shared: bool) -> Option<fn(&str) -> bool>
         }
         ["kubelet", "pods"] if is_shared => is_pod_uid,
         ["kubelet", "root-dir"] => |name| ROOT_DIR.contains(&name),
+        ["local-snapshots"] => |name| {
+            let name = finished(name);
+            matches!(name, "keyring" | "release.json")
+                || name.starts_with("kontiki-") && name.ends_with(".backup")
+        },
         ["store"] => |name| STORE.contains(&finished(name)) || is_replacement_entry(name),
         ["store", "snapshots" | "state"] => is_among_databases,
         ["store", "log"] => is_of_database,

@@ -17,7 +17,7 @@ pub(super) fn choose(config: &Server) -> Result<Fixed> {
     // not an error here.
     let by_passphrase = config.backups.passphrase_file.is_some() && is_allowed(config);
     fixed.encrypts_secrets = is_new && (by_passphrase || config.common.is_cis);
-    fixed.backs_up_volumes = is_new && by_passphrase && config.backups.has_volumes(true);
+    fixed.backs_up_volumes = is_new && by_passphrase && config.backups.has_volumes();
     if !fixed.is_default() {
         check_version(config)?;
     }

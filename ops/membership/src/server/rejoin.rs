@@ -68,7 +68,8 @@ pub struct Rejoin {
     pub is_under_way: bool,
     /// The former members of this server, whose stores may return with a late disk.
     pub replaced: Vec<MemberId>,
-    directory: PathBuf,
+    /// The data directory.
+    pub directory: PathBuf,
     folders_at_start: Folders,
     folders_in_use: OnceLock<Folders>,
     name: String,

@@ -75,7 +75,7 @@ impl Coverage {
                     "the data of local claims is not backed up: {}",
                     some_of(&self.local_claims)
                 ),
-                "give all servers a destination, --backup-passphrase-file and --backup-volumes; or \
+                "give all servers a destination and --backup-passphrase-file; or \
                  write `backup-volumes: false` if you need no such backups",
             ));
         }

@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::Result;
 use async_trait::async_trait;
+use futures::future::BoxFuture;
 use kontiki_access::authn::service_account::TokenKeys;
 use kontiki_api::{Status, cluster_version::Feature};
 use kontiki_apiserver::storage::{
@@ -59,6 +60,9 @@ impl From<ReadError> for BackendError {
     }
 }
 
+/// Removes what copies of the store's files have of erased history.
+type EraseCopies = Box<dyn Fn() -> BoxFuture<'static, Result<()>> + Send + Sync>;
+
 /// The keys of a server.
 pub struct ServerKeys {
     pub(super) store: Store,
@@ -67,6 +71,7 @@ pub struct ServerKeys {
     pub(super) directory: PathBuf,
     /// Whether Secrets must always be encrypted at rest.
     must_encrypt: bool,
+    pub(super) erase_copies: EraseCopies,
     /// `None` until the keyring has been read.
     pub(super) loaded: watch::Sender<Option<Arc<Loaded>>>,
     /// Why the keyring is not in use, or not saved. Locked while it is put to use.
@@ -82,6 +87,7 @@ impl ServerKeys {
         certificates: Arc<Certificates>,
         directory: PathBuf,
         must_encrypt: bool,
+        erase_copies: EraseCopies,
     ) -> ServerKeys {
         ServerKeys {
             controller_keys: watch::Sender::new(controller_keys(&certificates.secrets())),
@@ -90,6 +96,7 @@ impl ServerKeys {
             certificates,
             directory,
             must_encrypt,
+            erase_copies,
             loaded: watch::Sender::new(None),
             problem: Mutex::default(),
             token_keys: OnceLock::new(),

@@ -105,6 +105,7 @@ pub(super) async fn erase(keys: &ServerKeys) {
         if let Some(revision) = loaded.and_then(|loaded| to_erase(keys, &loaded)) {
             let erased = async {
                 keys.store.erase_history(revision).await?;
+                (keys.erase_copies)().await?;
                 kontiki_files::write_private(&keys.directory.join(ERASED), &format!("{revision}\n"))
             };
             if let Err(error) = erased.await {
