@@ -19,7 +19,8 @@ impl Hosts {
     pub(crate) fn parse(text: &str) -> Result<Hosts, Problem> {
         let mut hosts = Hosts::default();
         let mut seen = HashSet::new();
-        for (index, line) in text.lines().enumerate() {
+        // A line may end with LF, CRLF or a bare CR.
+        for (index, line) in text.lines().flat_map(|line| line.split('\r')).enumerate() {
             let content = line.split_once('#').map_or(line, |(content, _)| content);
             let mut words = content.split_whitespace().peekable();
             let Some(first) = words.next() else { continue };

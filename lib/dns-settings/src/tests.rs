@@ -64,6 +64,10 @@ fn hosts_are_read_as_editors_write_them() {
     assert_eq!(format!("{addresses:?}"), "[192.0.2.1, fd00::1]");
     assert_eq!(hosts.names(addresses[0]).unwrap(), [name("nas.home."), name("my_nas.")]);
     assert_eq!(hosts.addresses(&name("old.")), None);
+    for end in ["\n", "\r"] {
+        let other = parse_one("hosts", &text.replace("\r\n", end)).unwrap().hosts;
+        assert_eq!(other.addresses(&name("nas.home.")), Some(addresses), "{end:?}");
+    }
 }
 
 #[test]
