@@ -12,7 +12,7 @@ use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
-use kontiki_api::dns_service::PROXY_NAME_LABEL;
+use kontiki_api::{dns_service::PROXY_NAME_LABEL, load_balancer};
 use kontiki_feed::EndpointSlice;
 
 pub use self::{
@@ -45,11 +45,15 @@ pub fn routes(service: &Service, slices: &[Arc<EndpointSlice>], here: LocalNode<
     if uses_node_addresses(service) {
         balancer::prefer_local(&mut routes, &balancer);
     }
+    let ranges = load_balancer::source_ranges(service);
     for route in &mut routes {
         if let Frontend::Address { address, .. } = route.frontend
             && balancer.contains(&address)
         {
-            route.sources = source_ranges(spec, address, here);
+            match &ranges {
+                Ok(ranges) => route.sources = source_ranges(ranges, address, here),
+                Err(_) => route.backend = Backend::Drop,
+            }
         }
     }
     routes
@@ -158,13 +162,10 @@ fn external_addresses<'a>(
 }
 
 /// The client ranges of a load balancer's address; empty if all clients are allowed.
-fn source_ranges(spec: &ServiceSpec, address: IpAddr, here: LocalNode<'_>) -> Vec<IpNet> {
-    // Validation allows spaces around a range.
-    let ranges = spec.load_balancer_source_ranges.iter().flatten();
-    let ranges = ranges.filter_map(|text| text.trim().parse::<IpNet>().ok());
+fn source_ranges(ranges: &[IpNet], address: IpAddr, here: LocalNode<'_>) -> Vec<IpNet> {
     let same_family =
         |range: &IpNet| Family::from_address(range.addr()) == Family::from_address(address);
-    let mut ranges: Vec<IpNet> = ranges.filter(same_family).collect();
+    let mut ranges: Vec<IpNet> = ranges.iter().copied().filter(same_family).collect();
     if ranges.iter().any(|range| range.prefix_len() == 0) {
         return Vec::new();
     }

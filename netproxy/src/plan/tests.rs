@@ -25,6 +25,10 @@ fn service(words: &str) -> Service {
             "itp" => spec["internalTrafficPolicy"] = text.into(),
             "external" => spec["externalIPs"] = [text].into_iter().collect(),
             "ranges" => spec["loadBalancerSourceRanges"] = text.split(',').collect(),
+            "annotated" => {
+                value["metadata"]["annotations"][load_balancer::SOURCE_RANGES_ANNOTATION] =
+                    text.into();
+            }
             "check" => spec["healthCheckNodePort"] = number(),
             "lb" => {
                 value["status"]["loadBalancer"]["ingress"] = kontiki_json::json!([{ "ip": text }]);
@@ -224,6 +228,25 @@ const ROWS: &[(&str, &str, &[&str])] = &[
             "10.43.0.1 tcp 80 -> reject",
             "192.0.2.7 tcp 80 -> reject",
             "192.0.2.8 tcp 80 -> reject for 10.0.0.0/8",
+        ],
+    ),
+    // The annotation counts if the field is empty, and admits nobody if it cannot be read.
+    (
+        "ip=10.43.0.1 lb=192.0.2.8 annotated=10.1.0.0/16,10.3.0.0/16",
+        "",
+        &["10.43.0.1 tcp 80 -> reject", "192.0.2.8 tcp 80 -> reject for 10.1.0.0/16,10.3.0.0/16"],
+    ),
+    (
+        "ip=10.43.0.1 lb=192.0.2.8 annotated=office ranges=10.0.0.0/8",
+        "",
+        &["10.43.0.1 tcp 80 -> reject", "192.0.2.8 tcp 80 -> reject for 10.0.0.0/8"],
+    ),
+    (
+        "ip=10.43.0.1 lb=192.0.2.8 annotated=10.1.0.0/16,office",
+        "10.42.2.2@n2",
+        &[
+            "10.43.0.1 tcp 80 -> 10.42.2.2:8080 masquerade OutsideCluster",
+            "192.0.2.8 tcp 80 -> drop",
         ],
     ),
     // As in kube-proxy, ranges of the other family do not restrict an address.
