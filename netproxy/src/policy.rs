@@ -24,6 +24,7 @@ pub(crate) mod hollow;
 mod members;
 mod observed;
 mod pod;
+mod proxy;
 mod remote;
 mod rules;
 mod service;
@@ -35,6 +36,7 @@ pub use self::{
     members::PeerSet,
     observed::Observed,
     pod::{LabelText, NamedPort, PodInfo},
+    proxy::Proxy,
     service::Service,
     table::{TABLE, Table},
 };

@@ -152,7 +152,7 @@ impl Service {
             // pods off from the other nodes' DNS servers, permanently if this process exits before
             // the next write.
             choose_fallback(&self.options, &self.observed, &self.policies);
-            name_proxy(&self.observed, &self.policies);
+            name_proxy(&self.options.node_name, &self.observed, &self.policies);
             self.start_pod_network(tasks);
             self.start_policies(tasks);
             tasks.run_permanent("service rules", |attempt| self.sync_loop(attempt)).await;

@@ -30,6 +30,11 @@ pub const NODE_LABEL: &str = "node-role.kubernetes.io/ingress";
 pub const GATEWAY_VERSIONS: &str = "kontiki-gateway-api";
 pub const GATEWAY_VERSIONS_NAMESPACE: &str = "kube-system";
 
+/// The hop limit (TTL) of all packets that the proxy sends to backends. By it, a node's network
+/// policies tell the proxy from the node's other programs, such as probes. Unlike a packet mark, a
+/// socket gets it without a capability. Systems begin with 64, 128 or 255.
+pub const PROXY_HOP_LIMIT: u32 = 99;
+
 /// The annotation that named the class before the field existed.
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 

@@ -10,6 +10,7 @@ use std::{
 };
 
 use k8s_openapi::api::core::v1::Secret;
+use kontiki_api::ingress::PROXY_HOP_LIMIT;
 use kontiki_base::tls::{self, insecure};
 use kontiki_routing::{
     action::Protocol,
@@ -22,8 +23,11 @@ use rustls::{
     sign::SingleCertAndKey,
     version::{TLS12, TLS13},
 };
-use socket2::SockRef;
-use tokio::{net::TcpStream, time::timeout};
+use socket2::{Domain, SockRef, Socket, Type};
+use tokio::{
+    net::{TcpSocket, TcpStream},
+    time::timeout,
+};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::either::Either;
 
@@ -38,6 +42,18 @@ pub(crate) fn socket(stream: &Stream) -> &TcpStream {
         Either::Left(plain) => plain,
         Either::Right(tls) => tls.get_ref().0,
     }
+}
+
+/// Creates a socket for a backend, which the network policies of this node's pods recognise as the
+/// proxy's. Every connection for a client must use one.
+pub(crate) fn socket_for(backend: SocketAddr, kind: Type) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(backend), kind.nonblocking(), None)?;
+    // An IPv6 socket needs both limits, because it sends IPv4 to a mapped address.
+    socket.set_ttl_v4(PROXY_HOP_LIMIT)?;
+    if backend.is_ipv6() {
+        socket.set_unicast_hops_v6(PROXY_HOP_LIMIT)?;
+    }
+    Ok(socket)
 }
 
 /// The limit of the kernel's buffers on a connection to a pod. With a slow client or pod they would
@@ -111,7 +127,8 @@ impl Connector {
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         let connecting = async {
-            let stream = TcpStream::connect(address).await?;
+            let socket = TcpSocket::from_std_stream(socket_for(address, Type::STREAM)?.into());
+            let stream = socket.connect(address).await?;
             stream.set_nodelay(true)?;
             // HTTP/2 needs no buffer limit, because each stream has a flow control window.
             if !self.protocol.is_http2() {
@@ -204,4 +221,21 @@ fn verifier(wanted: &Verification, referenced: &mut ReferencedObjects) -> Option
         }
     };
     Some(Verifier { roots, names: wanted.names.clone(), depth: wanted.depth })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn connections_have_the_hop_limit_that_policies_recognise() {
+        let pod = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = pod.local_addr().unwrap().port();
+        for ip in ["127.0.0.1", "::ffff:127.0.0.1"] {
+            let address = SocketAddr::new(ip.parse().unwrap(), port);
+            let connector = Connector::new(Protocol::Http1);
+            let stream = connector.connect(address, Duration::from_secs(60)).await.unwrap();
+            assert_eq!(socket(&stream).ttl().unwrap(), PROXY_HOP_LIMIT, "{ip}");
+        }
+    }
 }

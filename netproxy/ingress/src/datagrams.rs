@@ -16,7 +16,7 @@ use kontiki_base::{
 };
 use kontiki_routing::listener::Port;
 use parking_lot::Mutex;
-use socket2::{Domain, SockRef, Socket, Type};
+use socket2::{SockRef, Type};
 use tokio::{
     net::UdpSocket,
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -26,6 +26,7 @@ use tokio::{
 
 use crate::{
     backend::{Backend, InFlight},
+    connection::socket_for,
     proxy::Proxy,
     stream_target::Share,
 };
@@ -171,7 +172,7 @@ fn is_unreachable(error: &io::Error) -> bool {
 
 /// Returns a socket that gets datagrams only from the pod.
 fn connect(pod: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::for_address(pod), Type::DGRAM.nonblocking(), None)?;
+    let socket = socket_for(pod, Type::DGRAM)?;
     socket.connect(&pod.into())?;
     UdpSocket::from_std(socket.into())
 }

@@ -54,7 +54,23 @@ impl Protocol {
         }
     }
 
-    /// Returns the name in nftables.
+    /// Returns the protocol that has a number in IP headers.
+    pub fn from_number(number: u8) -> Option<Protocol> {
+        [Protocol::Tcp, Protocol::Udp, Protocol::Sctp]
+            .into_iter()
+            .find(|known| known.number() == number)
+    }
+
+    /// Returns the number in IP headers.
+    pub fn number(self) -> u8 {
+        match self {
+            Protocol::Tcp => 6,
+            Protocol::Udp => 17,
+            Protocol::Sctp => 132,
+        }
+    }
+
+    /// Returns the name in nftables. It is a keyword there, and needs no `/etc/protocols`.
     pub fn name(self) -> &'static str {
         match self {
             Protocol::Tcp => "tcp",

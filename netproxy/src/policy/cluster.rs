@@ -15,6 +15,7 @@ use kontiki_feed::{SetChange, wire::SetId};
 use super::{
     members::{Members, PeerSet},
     pod::{LabelText, PodInfo},
+    proxy::Proxy,
     remote::Remote,
     rules::{self, Permission},
     spec::Policy,
@@ -52,6 +53,8 @@ pub struct Element {
 pub struct LocalPod {
     pub ingress: Option<Vec<Permission>>,
     pub egress: Option<Vec<Permission>>,
+    /// The part of `ingress` that is for this node's own proxy.
+    pub proxy: Option<Vec<Permission>>,
 }
 
 /// The observed state.
@@ -67,6 +70,8 @@ pub struct Cluster {
     assigned: HashMap<ObjectKey, Vec<IpAddr>>,
     /// The addresses from which the built-in Ingress of any node connects to pods.
     proxy: BTreeSet<IpAddr>,
+    /// Those of them that are this node's.
+    node_addresses: Vec<IpAddr>,
     remote: Remote,
     /// Whether `remote` knows which sets the current pods and policies need.
     has_needs: bool,
@@ -118,6 +123,16 @@ impl Cluster {
     pub fn set_proxy(&mut self, addresses: BTreeSet<IpAddr>) {
         self.pending.members.extend(self.proxy.symmetric_difference(&addresses));
         self.proxy = addresses;
+    }
+
+    pub(super) fn node_addresses(&self) -> &[IpAddr] {
+        &self.node_addresses
+    }
+
+    /// Sets the internal addresses of this node, by which an `ipBlock` admits its proxy.
+    pub fn set_node_addresses(&mut self, addresses: Vec<IpAddr>) {
+        self.node_addresses = addresses;
+        self.pending.local.extend(self.local_addresses());
     }
 
     /// Sets the addresses of a local pod that is about to start.
@@ -194,6 +209,7 @@ impl Cluster {
             self.pending.members.extend(addresses);
             if name == SYSTEM_NAMESPACE {
                 self.pending.members.extend(&self.proxy);
+                self.pending.local.extend(self.local_addresses());
             }
         }
         self.tidy(name);
@@ -280,17 +296,17 @@ impl Cluster {
         let policies = || self.namespaces.get(pod.namespace()).into_iter();
         let policies = || policies().flat_map(|namespace| namespace.policies.values());
         let permissions = |direction| rules::permissions(pod, policies(), direction);
-        Some(LocalPod {
-            ingress: permissions(Direction::Ingress),
-            egress: permissions(Direction::Egress),
-        })
+        let ingress = permissions(Direction::Ingress);
+        let family = Family::from_address(address);
+        let proxy = ingress.as_ref().and_then(|all| self.own_proxy().permissions(all, family));
+        Some(LocalPod { ingress, egress: permissions(Direction::Egress), proxy })
     }
 
     /// The elements of a set that have an address.
     pub fn elements_at(&self, members: &Members, address: IpAddr) -> Vec<Element> {
         let Some(set) = members.set() else { return Vec::new() };
         let found = match self.owner(address) {
-            _ if self.proxy.contains(&address) && self.selects_proxy(&set) => {
+            _ if self.proxy.contains(&address) && self.own_proxy().is_selected_by(&set) => {
                 set.elements(address, &[])
             }
             Some(pod) if self.selects(&set, pod) => set.elements(address, &pod.ports),
@@ -323,10 +339,10 @@ impl Cluster {
         addresses.flat_map(|address| self.elements_at(members, address)).collect()
     }
 
-    fn selects_proxy(&self, members: &PeerSet) -> bool {
-        let labels =
+    fn own_proxy(&self) -> Proxy<'_> {
+        let namespace_labels =
             self.namespaces.get(SYSTEM_NAMESPACE).and_then(|namespace| namespace.labels.as_ref());
-        members.names_proxy() && members.selects_namespace(SYSTEM_NAMESPACE, labels)
+        Proxy { addresses: &self.node_addresses, namespace_labels }
     }
 
     fn selects(&self, members: &PeerSet, pod: &PodInfo) -> bool {

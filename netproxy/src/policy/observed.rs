@@ -86,6 +86,13 @@ impl Observed {
         }
     }
 
+    /// Sets the internal addresses of this node.
+    pub fn set_node_addresses(&self, addresses: Vec<IpAddr>) {
+        if self.with(|cluster, _| cluster.node_addresses() != addresses) {
+            self.update(|cluster| cluster.set_node_addresses(addresses));
+        }
+    }
+
     /// Sets the addresses at which pods reach the cluster's DNS server.
     pub fn set_dns(&self, addresses: Vec<IpAddr>) {
         let is_new = {

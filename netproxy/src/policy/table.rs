@@ -39,11 +39,17 @@ pub struct Table {
 struct Entry {
     ingress: Option<ChainId>,
     egress: Option<ChainId>,
+    proxy: Option<ChainId>,
 }
 
 impl Entry {
     fn chains(self) -> impl Iterator<Item = ChainId> {
-        self.ingress.into_iter().chain(self.egress)
+        self.by_map().into_iter().flatten()
+    }
+
+    /// The chains in the order of [`frame::MAPS`].
+    fn by_map(self) -> [Option<ChainId>; 3] {
+        [self.ingress, self.egress, self.proxy]
     }
 }
 
@@ -114,6 +120,7 @@ impl Table {
         let new = pod.map(|pod| Entry {
             ingress: chain(Direction::Ingress, &pod.ingress),
             egress: chain(Direction::Egress, &pod.egress),
+            proxy: chain(Direction::Ingress, &pod.proxy),
         });
         let old = match new {
             Some(entry) => self.pods.insert(address, entry),
@@ -131,13 +138,9 @@ impl Table {
         transaction: &mut Transaction,
     ) {
         let digit = frame::digit(Family::from_address(address));
-        for direction in Direction::ALL {
-            let map = format!("{}{digit}", frame::name(direction));
-            let chain = |entry: Entry| match direction {
-                Direction::Ingress => entry.ingress,
-                Direction::Egress => entry.egress,
-            };
-            let (old, new) = (old.map(chain), new.map(chain));
+        for (index, name) in frame::MAPS.into_iter().enumerate() {
+            let map = format!("{name}{digit}");
+            let [old, new] = [old, new].map(|entry| entry.map(|entry| entry.by_map()[index]));
             if old == new {
                 continue;
             }

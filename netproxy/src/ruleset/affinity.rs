@@ -105,7 +105,8 @@ impl Affinities {
 }
 
 async fn list(kind: &str, name: &str) -> Result<String, Error> {
-    let words: Vec<&str> = ["-j", "list", kind].into_iter().chain(TABLE.split(' ')).collect();
+    // Without `-p`, protocols are names or numbers, depending on the host's `/etc/protocols`.
+    let words: Vec<&str> = ["-j", "-p", "list", kind].into_iter().chain(TABLE.split(' ')).collect();
     command::run("nft", &[&words[..], &[name]].concat(), "").await
 }
 
@@ -171,8 +172,7 @@ fn endpoints(json: &str, group: Group) -> Vec<(Frontend, Endpoint)> {
 
 fn frontend(group: Group, key: &[Value]) -> Option<Frontend> {
     let (address, [protocol, port]) = key.split_last_chunk()?;
-    let protocol = protocol.as_str()?.to_ascii_uppercase();
-    let protocol = Protocol::parse(Some(&protocol))?;
+    let protocol = Protocol::from_number(u8::try_from(protocol.as_u64()?).ok()?)?;
     let port = u16::try_from(port.as_u64()?).ok()?;
     match address {
         [] if group.is_node_port => {
@@ -220,7 +220,7 @@ mod tests {
     fn clients_return_to_endpoints_that_kept_their_slot() {
         let client = |client: &str, more: &str| {
             format!(
-                r#"{{"elem": {{"val": {{"concat": ["{client}", "10.43.0.1", "tcp", 80]}}{more}}}}}"#
+                r#"{{"elem": {{"val": {{"concat": ["{client}", "10.43.0.1", 6, 80]}}{more}}}}}"#
             )
         };
         let elements = [
@@ -228,7 +228,7 @@ mod tests {
             client("192.0.2.2", r#", "expires": 10800"#),
         ];
         let clients = clients(&listed("set", "svc4_affinity1", &elements.join(",")), SERVICE, 1);
-        let map = r#"[{"concat": ["10.43.0.1", "tcp", 80]}, {"concat": ["10.42.1.2", 8080]}]"#;
+        let map = r#"[{"concat": ["10.43.0.1", 6, 80]}, {"concat": ["10.42.1.2", 8080]}]"#;
         let endpoints = endpoints(&listed("map", "svc4_ep1", map), SERVICE);
         let [(frontend, endpoint)] = endpoints[..] else { panic!("{endpoints:?}") };
         let slots = [((SERVICE, frontend), [(1, endpoint)].into())].into();

@@ -106,12 +106,7 @@ fn address_bytes(address: IpAddr) -> Vec<u8> {
 }
 
 fn protocol_bytes(protocol: Protocol) -> Vec<u8> {
-    let number = match protocol {
-        Protocol::Tcp => 6,
-        Protocol::Udp => 17,
-        Protocol::Sctp => 132,
-    };
-    vec![number, 0, 0, 0]
+    vec![protocol.number(), 0, 0, 0]
 }
 
 fn port_bytes(port: u16) -> Vec<u8> {

@@ -53,7 +53,9 @@ pub(super) fn choose_fallback(
 }
 
 /// Tells policies that the built-in Ingress connects from the nodes' addresses.
-pub(super) fn name_proxy(observed: &Observed, policies: &policy::Observed) {
+pub(super) fn name_proxy(node_name: &str, observed: &Observed, policies: &policy::Observed) {
+    let own = observed.read().node(node_name).map(|node| routes::internal_addresses(node));
+    policies.set_node_addresses(own.unwrap_or_default());
     let addresses =
         observed.read().nodes().flat_map(|node| routes::internal_addresses(node)).collect();
     policies.set_proxy(addresses);
@@ -146,7 +148,7 @@ impl KernelState<'_> {
             self.read_listeners_for(observed, &pending.services);
         }
         if pending.nodes || self.needs_full_sync {
-            name_proxy(observed, self.policies);
+            name_proxy(&self.options.node_name, observed, self.policies);
         }
         let dns_addresses = &self.options.dns_addresses;
         let replaced = takeover::replaced(dns_addresses, &observed.read());

@@ -46,7 +46,7 @@ fn port_is_on_all_addresses_of_the_node() {
         let node = Node::start();
         shell("ip address add 10.43.0.10/32 dev lo");
         node.set(&[(1, "TCP", ""), (2, "TCP", "::"), (3, "SCTP", "")]);
-        assert!(nft("list ruleset").contains("sctp . 30080 : 10.42.0.4 . 8080"));
+        assert!(nft("list ruleset").contains("132 . 30080 : 10.42.0.4 . 8080"));
         for (from, to, source) in [
             ("outside", "10.99.0.11", "10.99.0.1"),
             ("outside", "[fd99::11]", "fd99::1"),

@@ -15,7 +15,7 @@ use kontiki_netproxy::{Options, Service, policy::Table};
 use crate::{
     cases::{self, Check, Step},
     node,
-    policy_world::{PODS, PolicyWorld, address, connect, place, reaches, run},
+    policy_world::{PODS, PolicyWorld, address, connect, place, proxy_reaches, reaches, run},
     world::{World, inside, nft, print_measurement, within},
 };
 
@@ -162,6 +162,57 @@ fn node_and_dns_are_judged_by_egress_rules() {
         assert!(reaches("x-a", dns, true, true) && !reaches("x-a", node, false, false));
         world.apply("x", "p", &policy(json!([{"to": [{"ipBlock": {"cidr": "10.42.0.1/32"}}]}])));
         assert!(reaches("x-a", node, false, true) && !reaches("x-a", dns, true, false));
+    });
+}
+
+#[test]
+fn the_own_proxy_is_judged_like_that_of_another_node() {
+    inside(|| {
+        let mut world = PolicyWorld::new();
+        // The place `other` stands for a second node, with the addresses 192.0.2.2 and fd00::2.
+        connect("other", 77);
+        run("ip -n other addr add 192.0.2.2/32 dev eth0; ip route add 192.0.2.2 dev veth77
+             ip -n other addr add fd00::2/128 dev eth0 nodad; ip route add fd00::2 via fd42::77
+             ip -n other route replace default via 10.42.0.1 src 192.0.2.2
+             ip -n other route replace default via fd42::1 dev eth0 src fd00::2");
+        let nodes = ["192.0.2.1", "fd00::1", "192.0.2.2", "fd00::2"].map(|ip| ip.parse().unwrap());
+        world.cluster.set_proxy(nodes.into());
+        world.cluster.set_node_addresses(nodes[..2].to_vec());
+        let labels = [("name".to_owned(), "kube-system".to_owned())];
+        world.cluster.set_namespace("kube-system", Some(&labels.into()));
+        let proxy = json!({
+            "namespaceSelector": {"matchLabels": {"name": "kube-system"}},
+            "podSelector": {"matchLabels": {"k8s-app": "kontiki-ingress"}},
+        });
+        let blocks = |cidrs: [&str; 2]| cidrs.map(|cidr| json!({"ipBlock": {"cidr": cidr}}));
+        for (ingress, open_ports) in [
+            (json!([]), &[][..]),
+            (json!([{"from": [proxy]}]), &[80, 81]),
+            (json!([{"from": [proxy], "ports": [{"port": "serve-81-tcp"}]}]), &[81]),
+            (json!([{"ports": [{"port": 80}]}]), &[80]),
+            (json!([{"from": [{"namespaceSelector": {}}]}]), &[]),
+            (json!([{"from": blocks(["192.0.2.0/24", "fd00::/64"])}]), &[80, 81]),
+            (json!([{"from": blocks(["10.42.0.0/16", "fd42::/48"])}]), &[]),
+        ] {
+            world.apply("x", "p", &json!({"podSelector": {}, "ingress": ingress}));
+            for (is_v6, port) in [(false, 80), (false, 81), (true, 80), (true, 81)] {
+                let pod = SocketAddr::new(address("x/a", is_v6), port);
+                let is_open = open_ports.contains(&port);
+                assert_eq!(proxy_reaches(pod, is_open), is_open, "{pod} with {ingress}");
+                assert_eq!(reaches("other", pod, false, is_open), is_open, "{pod} with {ingress}");
+                assert!(reaches("node", pod, false, true), "probes of the node pass");
+            }
+        }
+        assert!(proxy_reaches(at("y/a", 80), true), "a pod without a policy");
+        assert!(proxy_reaches(([10, 42, 0, 1], 80).into(), true), "the node itself");
+
+        // What the node does for a host port.
+        world.nft(
+            "table ip host { chain out { type nat hook output priority -100;
+               ip daddr 10.42.0.1 tcp dport 8000 dnat to 10.42.0.2:80; }; }",
+        );
+        let host_port = SocketAddr::from(([10, 42, 0, 1], 8000));
+        assert!(reaches("node", host_port, false, true) && !proxy_reaches(host_port, false));
     });
 }
 

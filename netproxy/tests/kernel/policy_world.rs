@@ -10,13 +10,14 @@ use std::{
 };
 
 use k8s_openapi::api::networking::v1::NetworkPolicy;
-use kontiki_api::Object;
+use kontiki_api::{Object, ingress::PROXY_HOP_LIMIT};
 use kontiki_client::ObjectKey;
 use kontiki_json::{Value, json};
 use kontiki_netproxy::{
     command,
     policy::{Cluster, PodInfo, Table},
 };
+use socket2::{Domain, Socket, Type};
 
 use crate::world::{serve, within};
 
@@ -198,4 +199,17 @@ pub(crate) fn reaches(from: &str, to: SocketAddr, is_udp: bool, expected: bool) 
         }
     };
     within(from, attempt).is_ok()
+}
+
+/// Whether a TCP connection of the node's proxy gets through.
+pub(crate) fn proxy_reaches(to: SocketAddr, expected: bool) -> bool {
+    let attempt = || -> io::Result<()> {
+        let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
+        socket.set_ttl_v4(PROXY_HOP_LIMIT)?;
+        if to.is_ipv6() {
+            socket.set_unicast_hops_v6(PROXY_HOP_LIMIT)?;
+        }
+        socket.connect_timeout(&to.into(), if expected { PATIENCE } else { DENIED })
+    };
+    attempt().is_ok()
 }

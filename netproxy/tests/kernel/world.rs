@@ -30,6 +30,7 @@ const PORT: u16 = 8080;
 /// for this one test.
 pub(crate) fn inside(body: impl FnOnce()) {
     if std::env::var_os(INSIDE).is_some() {
+        hide_name_files();
         return body();
     }
     let thread = std::thread::current();
@@ -47,6 +48,16 @@ pub(crate) fn inside(body: impl FnOnce()) {
     // The output is checked, because libtest also succeeds if the name matches no test.
     assert!(text.contains("test result: ok. 1 passed;"), "{test} has not run inside:\n{text}");
     print_measurement(&text);
+}
+
+/// Empties the files in which `nft` looks up names of protocols and ports. Minimal hosts lack them.
+fn hide_name_files() {
+    for file in ["/etc/protocols", "/etc/services"] {
+        if std::path::Path::new(file).exists() {
+            let status = Command::new("mount").args(["--bind", "/dev/null", file]).status();
+            assert!(status.expect("mount starts").success(), "cannot hide {file}");
+        }
+    }
 }
 
 /// Prints a measurement.

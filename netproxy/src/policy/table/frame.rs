@@ -3,12 +3,19 @@
 use std::fmt::Write;
 
 use ipnet::IpNet;
+use kontiki_api::ingress::PROXY_HOP_LIMIT;
 
 use super::TABLE;
 use crate::{nftables::add_chain, plan::Family, policy::cluster::Direction};
 
+/// The name prefix of the chains and maps that judge the node's own proxy.
+const PROXY: &str = "proxy";
+
+/// The name prefixes of the maps from the address of a local pod to its chains.
+pub(super) const MAPS: [&str; 3] = [name(Direction::Ingress), name(Direction::Egress), PROXY];
+
 /// Returns the name prefix of a direction's chains and maps.
-pub(super) fn name(direction: Direction) -> &'static str {
+pub(super) const fn name(direction: Direction) -> &'static str {
     match direction {
         Direction::Ingress => "to",
         Direction::Egress => "from",
@@ -55,10 +62,11 @@ pub(super) fn text(ranges: &[IpNet]) -> String {
         let _ = writeln!(
             text,
             "add set {TABLE} local{digit} {{ type {address}; flags interval;{elements} }}\n\
-             add set {TABLE} self{digit} {{ type {address} . {address}; }}\n\
-             add map {TABLE} to{digit} {{ type {address} : verdict; }}\n\
-             add map {TABLE} from{digit} {{ type {address} : verdict; }}"
+             add set {TABLE} self{digit} {{ type {address} . {address}; }}"
         );
+        for name in MAPS {
+            let _ = writeln!(text, "add map {TABLE} {name}{digit} {{ type {address} : verdict; }}");
+        }
     }
     // Policies cannot block a pod's traffic to itself.
     let denied = Family::ALL.map(|family| {
@@ -66,16 +74,19 @@ pub(super) fn text(ranges: &[IpNet]) -> String {
         format!("{ip} saddr . {ip} daddr @self{digit} accept")
     });
     text += &chain("denied", &[&denied[..], &["counter drop".to_owned()]].concat());
-    for (family, direction) in Family::ALL.into_iter().flat_map(|f| Direction::ALL.map(|d| (f, d)))
-    {
-        let (name, digit) = (name(direction), digit(family));
-        let look_up = format!("{} vmap @{name}{digit}", own_address(family, direction));
-        text += &chain(&format!("{name}{digit}"), &[look_up, "goto denied".to_owned()]);
+    for family in Family::ALL {
+        let sides = [Direction::Ingress, Direction::Egress, Direction::Ingress];
+        for (name, side) in MAPS.into_iter().zip(sides) {
+            let name = format!("{name}{}", digit(family));
+            let look_up = format!("{} vmap @{name}", own_address(family, side));
+            text += &chain(&name, &[look_up, "goto denied".to_owned()]);
+        }
     }
     let first = [
         "ct direction reply accept",
-        // Errors about a connection, such as a packet that is too large.
-        "ct state related meta l4proto { icmp, ipv6-icmp } accept",
+        // Errors about a connection, such as a packet that is too large. `icmpv6` is a keyword,
+        // whereas `nft` would look `ipv6-icmp` up in `/etc/protocols`.
+        "ct state related meta l4proto { icmp, icmpv6 } accept",
         // A pod cannot evade its rules with an address that is not its own.
         "iifname \"veth*\" fib saddr . iif oif missing goto denied",
     ];
@@ -90,7 +101,8 @@ pub(super) fn text(ranges: &[IpNet]) -> String {
     let own =
         ["iifname lo accept", neighbours, "iifname \"veth*\" ip6 saddr fe80::/10 goto denied"];
     let input = [&own.map(str::to_owned)[..], &first, &from].concat();
-    for (hook, rules) in [("forward", forward), ("input", input)] {
+    let output = Family::ALL.map(judge_proxy).to_vec();
+    for (hook, rules) in [("output", output), ("forward", forward), ("input", input)] {
         let head = format!("type filter hook {hook} priority filter; policy accept;");
         let _ = writeln!(text, "{}", add_chain(TABLE, hook, Some(&head), &rules));
     }
@@ -100,6 +112,18 @@ pub(super) fn text(ranges: &[IpNet]) -> String {
 fn judge(family: Family, direction: Direction) -> String {
     let (name, digit) = (name(direction), digit(family));
     format!("{} @local{digit} jump {name}{digit}", own_address(family, direction))
+}
+
+/// The other programs of the node always reach its pods.
+fn judge_proxy(family: Family) -> String {
+    let ip = ip(family);
+    let digit = digit(family);
+    let field = if family == Family::V4 { "ttl" } else { "hoplimit" };
+    // The node's own range contains an address of the node itself.
+    format!(
+        "{ip} {field} {PROXY_HOP_LIMIT} {ip} daddr @local{digit} fib daddr type != local \
+         jump {PROXY}{digit}"
+    )
 }
 
 fn own_address(family: Family, direction: Direction) -> String {

@@ -77,8 +77,12 @@ fn pods_with_the_same_rules_share_a_chain() {
         add rule inet kontiki-policies to4-1 ip saddr @blocks4-2 udp dport { 5000-5010 } return
         add rule inet kontiki-policies to4-1 goto denied
 
+        add chain inet kontiki-policies to4-2
+        add rule inet kontiki-policies to4-2 goto denied
+
         add element inet kontiki-policies from4 { 10.42.0.2 : return, 10.42.0.3 : return, 10.42.0.4 : return }
         add element inet kontiki-policies pods4-1 { 10.42.1.2 }
+        add element inet kontiki-policies proxy4 { 10.42.0.2 : goto to4-2, 10.42.0.3 : goto to4-2, 10.42.0.4 : return }
         add element inet kontiki-policies self4 { 10.42.0.2 . 10.42.0.2, 10.42.0.3 . 10.42.0.3, 10.42.0.4 . 10.42.0.4 }
         add element inet kontiki-policies to4 { 10.42.0.2 : goto to4-1, 10.42.0.3 : goto to4-1, 10.42.0.4 : return }"#]]
     .assert_eq(&change(&mut table, &mut cluster));
@@ -91,15 +95,19 @@ fn pods_with_the_same_rules_share_a_chain() {
 
     set_policy(&mut cluster, "db", None);
     expect![[r#"
+        delete element inet kontiki-policies proxy4 { 10.42.0.2, 10.42.0.3 }
         delete element inet kontiki-policies to4 { 10.42.0.2, 10.42.0.3 }
+        add element inet kontiki-policies proxy4 { 10.42.0.2 : return, 10.42.0.3 : return }
         add element inet kontiki-policies to4 { 10.42.0.2 : return, 10.42.0.3 : return }
         flush chain inet kontiki-policies to4-1
         delete set inet kontiki-policies pods4-1
         delete set inet kontiki-policies blocks4-2
+        flush chain inet kontiki-policies to4-2
     "#]]
     .assert_eq(&change(&mut table, &mut cluster));
     assert_eq!(table.delete_empty_chains(), "");
-    assert_eq!(table.delete_empty_chains(), "delete chain inet kontiki-policies to4-1\n");
+    let deleted = ["to4-1", "to4-2"].map(|chain| format!("delete chain {TABLE} {chain}\n"));
+    assert_eq!(table.delete_empty_chains(), deleted.concat());
     assert_eq!(change(&mut table, &mut cluster), "");
 }
 
@@ -195,8 +203,9 @@ impl Kernel {
             });
             words.collect::<Vec<_>>().join(" ")
         };
-        let maps = ["to4", "from4", "to6", "from6", "self4", "self6", "local4", "local6"];
-        let entries = maps.iter().flat_map(|map| self.sets[*map].iter().map(move |e| (map, e)));
+        let maps = ["to", "from", "proxy", "self", "local"];
+        let maps = maps.map(|name| [format!("{name}4"), format!("{name}6")]).concat();
+        let entries = maps.iter().flat_map(|map| self.sets[map].iter().map(move |e| (map, e)));
         let meaning = entries.map(|(map, (address, verdict))| {
             let rules = match verdict.strip_prefix("goto ") {
                 Some(chain) => self.chains[chain].iter().map(spell).collect(),
@@ -215,7 +224,7 @@ fn mutate(cluster: &mut Cluster, random: &mut StdRng) {
     let (own, peer) = (label(), label());
     let number = random.random_range(0..6);
     let name = format!("p{number}");
-    match random.random_range(0..6) {
+    match random.random_range(0..7) {
         0 => cluster.set_pod(&ObjectKey::new("x", name), None),
         // Addresses are sometimes used again while the old pod still exists.
         1 | 2 => {
@@ -229,6 +238,7 @@ fn mutate(cluster: &mut Cluster, random: &mut StdRng) {
             let metadata = BTreeMap::from([("team".to_owned(), own.to_owned())]);
             cluster.set_namespace("x", (own != peer).then_some(&metadata));
         }
+        5 => cluster.set_node_addresses(vec![[10, 42, 0, 1 + 2 * number].into()]),
         _ => {
             let peers = match number {
                 0 => json!([]),
