@@ -1,13 +1,12 @@
 //! Pods resolve names while the agent of their node is killed, stopped and started again.
 
-use std::{fs, net::SocketAddr, process::Command, time::Duration};
+use std::{fs, process::Command, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use kontiki_base::tasks::Tasks;
 use kontiki_lab::{
     Signal,
     cluster::Cluster,
-    prober,
     progress::Progress,
     view::{View, is_ready},
 };
@@ -105,10 +104,9 @@ async fn run(cluster: &Cluster) -> Result<()> {
         })
         .await?;
         cluster.start_again(WORKERS[0])?;
-        let health = SocketAddr::new(host.address(), 10256);
+        let metrics = format!("/api/v1/nodes/{}/proxy/metrics", WORKERS[0]);
         let answers = || {
-            let network = host.network().ok()?;
-            let text = prober::get(&network, health, "/metrics", Duration::from_secs(1)).ok()?;
+            let text = cluster.kontiki(&["get", "--raw", &metrics]).ok()?;
             text.contains("coredns_dns_responses_total{rcode=\"NOERROR\"}").then_some(())
         };
         eventually("the next agent answers", STEP_MAX, async || answers().is_some()).await?;

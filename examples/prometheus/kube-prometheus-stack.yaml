@@ -38,9 +38,15 @@ prometheus:
       selector: {matchLabels: {app.kubernetes.io/name: kubelet, k8s-app: kubelet}}
       endpoints:
         - port: https-metrics
-          relabelings:
-            - {targetLabel: job, replacement: kube-proxy}
-            - {sourceLabels: [__address__], regex: '(.*):\d+', targetLabel: __address__, replacement: "$1:10256"}
+          scheme: https
+          bearerTokenFile: /var/run/secrets/kubernetes.io/serviceaccount/token
+          tlsConfig: {caFile: /var/run/secrets/kubernetes.io/serviceaccount/ca.crt}
+          relabelings: [{targetLabel: job, replacement: kube-proxy}]
+          # The port has the metrics of the node's whole process.
+          metricRelabelings:
+            - action: keep
+              sourceLabels: [__name__]
+              regex: (coredns|go|kontiki_(announced|client|ingress|network|task)|kubeproxy|kubernetes|nginx_ingress|process|rest_client)_.*
 
 # Without the folders of Kontiki in this filter, each new pod would add series.
 prometheus-node-exporter:

@@ -29,20 +29,24 @@ scrape_configs:
     # Only the leader has these series. Without `instance` they stay the same when it changes.
     metric_relabel_configs: [{action: labeldrop, regex: instance}]
 
-  # A node's ports have the metrics of its whole process. Each job keeps its own.
+  # A node's port has the metrics of its whole process. Each job keeps its own.
   - job_name: kube-proxy
     <<: &nodes
+      <<: *client
+      scheme: https
       # Either line finds the nodes.
       http_sd_configs: [{<<: *client, url: "https://SERVER:6443/metrics/targets/nodes"}]
       # kubernetes_sd_configs: [{<<: *client, api_server: "https://SERVER:6443", role: node}]
     relabel_configs:
       - &node {source_labels: [__meta_kubernetes_node_name], target_label: node}
-      - {source_labels: [__address__], regex: '(.*):\d+', target_label: __address__, replacement: "$1:10256"}
+    metric_relabel_configs:
+      - action: keep
+        source_labels: [__name__]
+        regex: (coredns|go|kontiki_(announced|client|ingress|network|task)|kubeproxy|kubernetes|nginx_ingress|process|rest_client)_.*
 
   - job_name: kubelet
     <<: &kubelets
-      <<: [*client, *nodes]
-      scheme: https
+      <<: *nodes
       relabel_configs:
         - *node
         - {source_labels: [__metrics_path__], target_label: metrics_path}

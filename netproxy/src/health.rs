@@ -1,5 +1,5 @@
-//! `/healthz`, `/livez` and `/metrics` on kube-proxy's health port, and the health checks of load
-//! balancers for services ([`services`]).
+//! `/healthz` and `/livez` on kube-proxy's health port, and the health checks of load balancers for
+//! services ([`services`]).
 
 pub mod http;
 pub mod metrics;
@@ -19,6 +19,10 @@ use crate::metrics::METRICS;
 
 /// How long to wait before listening is retried, as in kube-proxy.
 const LISTEN_RETRY: Duration = Duration::from_secs(5);
+
+/// Metrics name objects of the cluster, so they need a token. This port has no TLS to protect one.
+const NO_METRICS: &str =
+    "{\"message\": \"metrics need a token; get them by HTTPS at port 10250\"}\n";
 
 /// The proxy is unhealthy if a change is pending longer than this (twice kube-proxy's sync period).
 const QUEUED_MAX: Duration = Duration::from_secs(60);
@@ -97,7 +101,7 @@ impl Health {
             "/healthz" if is_healthy => (StatusCode::OK, text),
             "/healthz" => (StatusCode::SERVICE_UNAVAILABLE, text),
             "/livez" => (StatusCode::OK, text),
-            "/metrics" => return metrics::response(metrics::OF_PROXY),
+            "/metrics" => (StatusCode::FORBIDDEN, NO_METRICS.to_owned()),
             _ => (StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
         };
         http::response(status, "application/json", text)
@@ -108,15 +112,9 @@ impl Health {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn metrics_of_the_api_are_not_served() {
-        for name in ["apiserver_test_total", "kubeproxy_test_total"] {
-            prometheus::register_int_counter!(name, "A test.").unwrap();
-        }
-        let body = Health::default().answer("/metrics").into_body();
-        let body = http_body_util::BodyExt::collect(body).await.unwrap().to_bytes();
-        let text = String::from_utf8_lossy(&body);
-        assert!(text.contains("kubeproxy_test_total 0") && !text.contains("apiserver_"), "{text}");
+    #[test]
+    fn metrics_are_refused() {
+        assert_eq!(Health::default().answer("/metrics").status(), StatusCode::FORBIDDEN);
     }
 
     #[tokio::test(start_paused = true)]

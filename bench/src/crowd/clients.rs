@@ -77,7 +77,7 @@ pub(super) struct Crowd {
 /// The Ingress on one node.
 #[derive(Clone)]
 pub(super) struct Site {
-    pub(super) address: IpAddr,
+    address: IpAddr,
     http1: TlsConnector,
     http2: TlsConnector,
 }
@@ -228,7 +228,7 @@ async fn closed(stream: &TcpStream) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn get<S>(stream: S, path: &str) -> Result<Bytes>
+async fn get<S>(stream: S, path: &str) -> Result<Bytes>
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {

@@ -4,24 +4,18 @@
 use std::{fs, time::Duration};
 
 use anyhow::{Context, Error, Result};
+use http::Method;
 use kontiki_base::tasks::Tasks;
 use kontiki_lab::{
     cluster::Cluster,
     view::{View, is_node_ready},
 };
-use tokio::{
-    net::TcpStream,
-    time::{Instant, sleep, timeout},
-};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::{
-    DURATION, SERVERS,
-    clients::{self, Site},
-};
+use super::{DURATION, SERVERS, clients::Site};
 use crate::{latency::Latencies, process::Process};
 
 const INTERVAL: Duration = Duration::from_millis(200);
-const METRICS_PORT: u16 = 10256;
 const DROPPED: &str = "kontiki_ingress_dropped_connections_total ";
 
 #[derive(Clone, Copy, Default)]
@@ -64,7 +58,8 @@ pub(super) async fn run(
     let (unready, seen) = tokio::join!(unready, sample(site, process, idle));
     let stayed_ready = unready.is_err() && view.nodes.len() == SERVERS.len();
     tasks.stop().await;
-    let dropped = timeout(DURATION, dropped(site)).await.context("no metrics")??;
+    let dropped =
+        timeout(DURATION, dropped(cluster, &process.name)).await.context("no metrics")??;
     Ok(Observations { stayed_ready, dropped, ..seen? })
 }
 
@@ -86,9 +81,9 @@ async fn sample(site: &Site, process: &Process, idle: Resources) -> Result<Obser
     Ok(seen)
 }
 
-async fn dropped(site: &Site) -> Result<usize> {
-    let stream = TcpStream::connect((site.address, METRICS_PORT)).await?;
-    let metrics = clients::get(stream, "/metrics").await?;
+async fn dropped(cluster: &Cluster, node: &str) -> Result<usize> {
+    let path = format!("/api/v1/nodes/{node}/proxy/metrics");
+    let metrics = cluster.client(&SERVERS)?.call(Method::GET, &path, None).await?.body;
     let count = str::from_utf8(&metrics)?.lines().find_map(|line| line.strip_prefix(DROPPED));
     Ok(count.with_context(|| format!("the metrics lack {DROPPED}"))?.parse()?)
 }

@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 
 use super::http::{self, HealthResponse};
 
-/// The prefixes of the metrics that anyone may read. The same process also has metrics of the
+/// The prefixes of the metrics for kube-proxy's port. The same process also has metrics of the
 /// kubelet, and possibly of the API server and the store.
 pub const OF_PROXY: &[&str] = &[
     "coredns_",
@@ -36,10 +36,26 @@ pub fn serve(listener: TcpListener, prefixes: &'static [&'static str], tasks: &T
     });
 }
 
-pub(super) fn response(prefixes: &[&str]) -> HealthResponse {
+fn response(prefixes: &[&str]) -> HealthResponse {
     http::response(
         StatusCode::OK,
         "text/plain; version=0.0.4",
         telemetry::metrics_text_of(prefixes),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn metrics_of_the_api_are_not_served() {
+        for name in ["apiserver_test_total", "kubeproxy_test_total"] {
+            prometheus::register_int_counter!(name, "A test.").unwrap();
+        }
+        let body = response(OF_PROXY).into_body();
+        let body = http_body_util::BodyExt::collect(body).await.unwrap().to_bytes();
+        let text = String::from_utf8_lossy(&body);
+        assert!(text.contains("kubeproxy_test_total 0") && !text.contains("apiserver_"), "{text}");
+    }
 }

@@ -106,13 +106,6 @@ impl<'a> Node<'a> {
         self.cluster.kontiki(&["get", "--raw", path])
     }
 
-    fn curl(&self, words: &[&str]) -> Result<String> {
-        self.cluster
-            .lab()
-            .host(self.name)?
-            .run(&[&["curl", "-sSfm10", "--noproxy", "*"], words].concat())
-    }
-
     fn running_loops(&self) -> Result<BTreeSet<String>> {
         let text = fs::read_to_string(self.failpoints.join("running"))?;
         Ok(text
@@ -125,7 +118,7 @@ impl<'a> Node<'a> {
     /// Returns the tasks that have failed at least once, according to the node's metrics.
     fn failed_tasks(&self) -> Result<BTreeSet<String>> {
         let metrics = self.cluster.eventually_blocking("there are metrics", STEP_MAX, || {
-            self.curl(&["http://127.0.0.1:10256/metrics"])
+            self.get(&format!("/api/v1/nodes/{}/proxy/metrics", self.name))
         })?;
         let samples = metrics.lines().filter_map(|line| {
             line.strip_prefix("kontiki_task_failures_total{task=\"")?.split_once("\"} ")

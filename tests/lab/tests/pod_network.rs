@@ -128,9 +128,7 @@ async fn run_in_cloud(cluster: &Cluster) -> Result<()> {
     let doctor = cluster.kontiki(&["doctor"]).unwrap_or_else(|error| format!("{error:#}"));
     ensure!(doctor.contains(remedy), "{doctor}");
     let lan = cluster.lab().lan();
-    let w1 = cluster.lab().host("w1")?;
-    let port = SocketAddr::new(w1.address(), 10256);
-    let metrics = prober::get(&w1.network()?, port, "/metrics", REQUEST_MAX)?;
+    let metrics = cluster.kontiki(&["get", "--raw", "/api/v1/nodes/w1/proxy/metrics"])?;
     ensure!(metrics.contains("kontiki_network_silent_paths 1"), "{metrics}");
 
     lan.run(&["nft", "delete table bridge closed"])?;

@@ -113,7 +113,7 @@ fn ports_of_components_have_their_own_metrics(cluster: &Cluster) -> Result<()> {
     for (url, credentials, expected) in [
         ("http://HOST:2381/metrics", "", "\netcd_server_has_leader 1"),
         ("http://HOST:10249/metrics", "", "\nkubeproxy_sync_"),
-        ("http://HOST:10256/metrics", "", "\nkubeproxy_sync_"),
+        ("http://HOST:10256/metrics", "", "metrics need a token"),
         ("https://HOST:10257/metrics", ADMIN, "\nworkqueue_depth"),
         ("https://HOST:10259/metrics", ADMIN, "\nscheduler_"),
         ("https://HOST:10259/metrics", "", r#""code":403"#),

@@ -18,8 +18,13 @@ pub(super) fn wireguard(cluster: &Cluster) -> Result<()> {
     application::check(cluster)?;
     // The nodes probe each other every five seconds.
     let metric = "kontiki_network_silent_paths";
-    let read = format!("sleep 10; curl -fsS {}:10256/metrics | grep ^{metric}", WORKER.address);
-    cluster.wait("probes pass the tunnel", || WORKER.expect(&read, &format!("{metric} 0")))
+    cluster.wait("probes pass the tunnel", || {
+        WORKER.run("sleep 10")?;
+        let metrics = kontiki(&format!("get --raw /api/v1/nodes/{}/proxy/metrics", WORKER.name))?;
+        let sample = metrics.lines().find_map(|line| line.strip_prefix(metric));
+        ensure!(sample == Some(" 0"), "{metric} is {sample:?}");
+        Ok(())
+    })
 }
 
 /// Checks that the node's routes survive systemd-networkd. By default, systemd-networkd deletes

@@ -54,7 +54,7 @@ const SECTIONS: &[(&str, &str, &str)] = &[
     ("apiserver", "API server", "A server has these at `/metrics/apiserver`, for the job `apiserver`."),
     ("scheduler", "Scheduler", "A server has these at `/metrics/scheduler`, for the job `kube-scheduler`."),
     ("controllers", "Controllers", "A server has these at `/metrics/controllers`, for the job `kube-controller-manager`."),
-    ("proxy", "Service proxy, DNS and Ingress", "A node has these at `/metrics` of port 10256, for the job `kube-proxy`."),
+    ("proxy", "Service proxy, DNS and Ingress", "A node has these at `/metrics` of port 10250, for the job `kube-proxy`."),
     ("node", "Kubelet", "A node has these at `/metrics` of port 10250, for the job `kubelet`. `volume_manager_total_volumes` has the labels\n`plugin_name` and `state`, and the disk space of logs has `uid`, `namespace`, `pod` and `container`."),
     ("cadvisor", "Containers", "A node has these at `/metrics/cadvisor` of port 10250. Containers have the labels `container`, `id`, `image`, `name`,\n`namespace` and `pod`; some metrics add others, such as `device` or `interface`."),
     ("resource", "Resource usage", "A node has these at `/metrics/resource` of port 10250, with `namespace`, `pod` and `container` as far as they apply."),
