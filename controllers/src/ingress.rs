@@ -54,9 +54,7 @@ impl Controller for IngressController {
             }
             Change::Node(_) => self.all(cache, keys),
             Change::Service(delta) => {
-                let ports =
-                    |service: &Service| service.spec.as_ref().map(|spec| spec.ports.clone());
-                if delta.old.map(ports) != delta.new.map(ports) {
+                if delta.old.map(backend_inputs) != delta.new.map(backend_inputs) {
                     let service = delta.latest().map(Key::from_object).unwrap_or_default();
                     let names = |ingress: &Ingress| services(ingress).any(|n| n == service.name);
                     naming(cache, &service.namespace, names, keys);
@@ -131,6 +129,11 @@ fn naming(
 fn services(ingress: &Ingress) -> impl Iterator<Item = &str> {
     let named = ingress::backends(ingress).filter_map(|backend| backend.service.as_ref());
     named.map(|service| service.name.as_str()).chain(annotations::default_backend(ingress))
+}
+
+/// Returns the parts of a Service that Events of its Ingresses depend on.
+fn backend_inputs(service: &Service) -> impl PartialEq {
+    (service.spec.as_ref().map(|spec| &spec.ports), annotations::foreign::on_service(service))
 }
 
 /// Returns the parts of an Ingress that can cause conflicts with other Ingresses.
@@ -232,6 +235,9 @@ fn report(
     let warn = |reason, message: String| EventNote::warning(ingress, reason, message);
     let note = |problem: annotations::Problem| warn(problem.reason, problem.message);
     plan.notes.extend(annotations::problems(ingress, Some(class)).into_iter().map(note));
+    let service =
+        |name: &str| cache.services.get(&Key::new(ingress.namespace(), name)).map(|found| &**found);
+    plan.notes.extend(annotations::backend_problems(ingress, service).into_iter().map(note));
     let binding = annotations::binding(class);
     let alike = cache.ingress_classes.iter().filter(|other| annotations::binding(other) == binding);
     let alike: BTreeSet<&str> = alike.map(|other| other.name()).collect();

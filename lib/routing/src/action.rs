@@ -152,7 +152,7 @@ impl Default for Settings {
     fn default() -> Settings {
         Settings {
             body_max: None,
-            buffers_requests: false,
+            buffers_requests: true,
             connect_timeout: Duration::from_secs(5),
             read_timeout: Duration::from_secs(60),
             send_timeout: None,

@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::Version;
+use http::{Version, header::CONTENT_TYPE, request::Parts};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use kontiki_routing::action::Settings;
@@ -30,6 +30,7 @@ use crate::{
     budget::{Owner, Upload},
     deadline::Deadline,
     failure::Failure,
+    request::is_grpc,
 };
 
 /// The idle timeout of a request body, unless the Ingress sets a longer read timeout.
@@ -111,6 +112,14 @@ impl RequestBody {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether the body has to be read in full before it goes to a pod with HTTP/1. A call of gRPC
+    /// may wait for a response before it ends.
+    pub(crate) fn needs_length(&self, head: &Parts, settings: &Settings) -> bool {
+        settings.buffers_requests
+            && self.size_hint().exact().is_none()
+            && !head.headers.get(CONTENT_TYPE).is_some_and(is_grpc)
     }
 
     pub(crate) fn stored(bytes: Bytes) -> RequestBody {

@@ -177,7 +177,6 @@ fn is_plain(action: &Action) -> bool {
         && action.backend_keys().all(|key| key.external.is_none())
         && settings.balance == Balance::LeastBusy
         && settings.request_timeout.is_none()
-        && !settings.buffers_requests
         && access.is_none()
         && canary.is_none()
         && error_pages.is_none()

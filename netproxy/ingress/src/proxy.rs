@@ -171,7 +171,7 @@ impl Proxy {
         let share = pipeline::share(live, &head.headers);
         record.share = share.unwrap_or(0);
         let body = RequestBody::new(body, head.version, settings, upload);
-        if !live.is_plain || !guards.is_empty() {
+        if !live.is_plain || !guards.is_empty() || body.needs_length(head, settings) {
             // The pipeline's future is boxed, so that plain requests do not pay for its size.
             let sent = Variables::new(head, host, &client);
             let running = Box::pin(

@@ -12,6 +12,11 @@ use crate::{
     spelling::Spelling,
 };
 
+/// Whether a content type is that of gRPC or gRPC-Web.
+pub(crate) fn is_grpc(content_type: &HeaderValue) -> bool {
+    content_type.as_bytes().trim_ascii().to_ascii_lowercase().starts_with(b"application/grpc")
+}
+
 /// The host that a request names, with its port.
 pub(crate) fn host_of(head: &Parts) -> Option<&str> {
     if let Some(authority) = head.uri.authority() {

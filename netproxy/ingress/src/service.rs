@@ -50,7 +50,7 @@ pub struct Options {
     /// The bytes that all clients together may use; by default a quarter of the machine's memory.
     pub memory: Option<u64>,
     /// The directory for large request bodies that must be buffered before they are forwarded.
-    pub spool_dir: PathBuf,
+    pub spool_dir: Option<PathBuf>,
     /// Proxies in front whose `X-Forwarded` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
     /// Load balancers whose connections begin with a PROXY protocol header.
@@ -143,6 +143,15 @@ impl Service {
         let proxy_tasks = ProxyTasks::new(options.drain, budget.clone(), tasks);
         let start_log =
             |destination| AccessLog::start(destination, options.access_log_format, &proxy_tasks);
+        let spool_dir = options.spool_dir.and_then(|path| {
+            let warn = |error: &_| {
+                let path = path.display();
+                tracing::warn!(
+                    "large uploads without a length get 503: cannot open {path}: {error}"
+                );
+            };
+            Spool::open_directory(&path).inspect_err(warn).ok()
+        });
         let proxy = Arc::new(Proxy {
             routes: ArcSwap::default(),
             listeners: Listeners::new()?,
@@ -152,7 +161,7 @@ impl Service {
             https_port: options.https_port,
             log: options.access_log.map(start_log).transpose()?,
             budget,
-            spool: Spool::new(options.spool_dir),
+            spool: Spool::new(spool_dir),
             tasks: proxy_tasks.others.clone(),
         });
         let ports = ports::Options {

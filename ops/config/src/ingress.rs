@@ -119,7 +119,7 @@ impl Ingress {
             access_log: self.access_log.clone(),
             access_log_format: self.access_log_format,
             memory: self.memory,
-            spool_dir: data_dir.to_owned(),
+            spool_dir: Some(data_dir.join("ingress-uploads")),
             trusted_proxies: self.trusted_proxies.clone(),
             proxy_protocol_from: self.proxy_protocol_from.clone(),
             external_names: self.external_names,

@@ -28,7 +28,7 @@ endpoints: [{addresses: [BACKEND]}]
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
-metadata: {name: echo, annotations: {kontiki.dev/proxy-request-buffering: 'on'}}
+metadata: {name: echo}
 spec: {defaultBackend: {service: {name: echo, port: {number: 80}}}}
 ";
 const GATEWAY: &str = "

@@ -15,7 +15,7 @@ use kontiki_routing::{
     backend_tls::{Authorities, BackendTls, SubjectName, TlsVersion, Verification},
 };
 
-use crate::{reader::Reader, values};
+use crate::{foreign, reader::Reader, values};
 
 /// The lookups that a translation uses. Its result depends only on the objects that it looked up.
 pub struct Sources<'a> {
@@ -31,14 +31,14 @@ pub struct Sources<'a> {
 
 impl Sources<'_> {
     /// Resolves a Service port to a backend. Without `wanted`, the first port is used. Returns
-    /// `None` if the Service or port is missing, or if the Service is an ExternalName and those are
-    /// not allowed.
+    /// `None` if the Service or port is missing, if the Service [is restricted](Self::is_restricted),
+    /// or if it is an ExternalName and those are not allowed.
     pub(crate) fn backend(
         &self,
         key: ObjectKey,
         wanted: Option<&ServiceBackendPort>,
     ) -> Option<BackendKey> {
-        let service = (self.service)(&key)?;
+        let service = (self.service)(&key).filter(|found| foreign::on_service(found).is_empty())?;
         let spec = service.spec.as_ref()?;
         let port = match wanted {
             Some(wanted) => ingress::service_port(&service, wanted),
@@ -55,6 +55,11 @@ impl Sources<'_> {
         let number = port.map(target_port).or_else(|| wanted?.number)?.try_into().ok()?;
         let host = spec.external_name.clone().filter(|_| self.external_names)?;
         Some(BackendKey { external: Some(Box::new((host, number))), ..backend })
+    }
+
+    /// Whether a Service has a restriction for another controller.
+    pub(crate) fn is_restricted(&self, key: &ObjectKey) -> bool {
+        (self.service)(key).is_some_and(|service| !foreign::on_service(&service).is_empty())
     }
 }
 

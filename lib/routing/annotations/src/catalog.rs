@@ -129,7 +129,7 @@ const LISTED: &[Row] = &[
     ("proxy-read-timeout", Works, "seconds in which a pod may send nothing, default 60"),
     ("proxy-redirect-from", Works, "what is replaced in `Location` and `Refresh`"),
     ("proxy-redirect-to", Works, "what replaces it"),
-    ("proxy-request-buffering", Works, "`on` tells pods the length of each body; the default here is `off`"),
+    ("proxy-request-buffering", Works, "`on` (default) tells pods the length of each body; with `off`, bodies without one are streamed"),
     ("proxy-send-timeout", Works, "seconds in which an HTTP/1 pod may read nothing"),
     ("proxy-ssl-ciphers", Refused, "ciphers cannot be chosen"),
     ("proxy-ssl-name", Works, "the default here is `SERVICE.NAMESPACE.svc`"),

@@ -1,4 +1,4 @@
-//! Access rules for Gateway API routes, read from the same annotations that restrict an Ingress.
+//! The annotations of Gateway API routes: those that restrict an Ingress, and the switch for buffering.
 
 use std::sync::Arc;
 
@@ -6,11 +6,27 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kontiki_routing::access::Access;
 
 pub use crate::reader::is_guard;
-use crate::{access, catalog, reader::Reader};
+use crate::{access, catalog, foreign, reader::Reader, settings};
+
+/// Whether an annotation can change how a route is served.
+pub fn is_read(key: &str) -> bool {
+    is_guard(key)
+        || foreign::may_restrict(key)
+        || key == foreign::ACCEPT
+        || key.ends_with("/proxy-request-buffering")
+}
+
+/// Whether a route's pods are told the length of each body.
+pub fn buffers_requests(route: &ObjectMeta) -> bool {
+    settings::buffers_requests(&mut Reader::for_object(route))
+}
 
 /// Parses a route's access rules, if it has any. On an error the rules cannot be enforced, so the
 /// caller must reject all requests.
 pub fn read(kind: &str, route: &ObjectMeta) -> Result<Option<Arc<Access>>, String> {
+    if let Some(restriction) = foreign::on_object(route).first() {
+        return Err(restriction.problem(None).message);
+    }
     if route.annotations.as_ref().is_none_or(|all| !all.keys().any(|key| is_guard(key))) {
         return Ok(None);
     }

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! Gateway API routes take only the annotations that restrict access: see [`guards`].
+//! Restrictions for other controllers close a route: see [`foreign`].
 //!
 //! Some annotations act on all Ingresses of a host. In ingress-nginx they cross namespaces; here
 //! they never do.
@@ -19,6 +20,7 @@ mod class;
 mod client_certificates;
 mod defaults;
 mod filters;
+pub mod foreign;
 pub mod guards;
 mod names;
 mod overlaps;
@@ -45,8 +47,10 @@ pub use names::hosts;
 pub use overlaps::ambiguous_paths;
 pub use places::{Place, hidden_paths, places};
 pub use problems::{
-    all_conflicts, conflicts, is_outranked, may_conflict, may_conflict_by_rules, problems,
+    all_conflicts, backend_problems, conflicts, is_outranked, may_conflict, may_conflict_by_rules,
+    problems,
 };
 pub use reader::Problem;
 pub use references::{config_maps, default_backend, secrets};
 pub use site::{Site, site};
+pub use values::ranges;

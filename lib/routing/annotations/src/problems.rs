@@ -1,17 +1,27 @@
 //! The problems that Events report to the owner of an Ingress.
 
-use std::collections::{BTreeSet, HashSet};
+use std::{
+    borrow::Borrow,
+    collections::{BTreeSet, HashSet},
+};
 
-use k8s_openapi::api::networking::v1::{Ingress, IngressClass};
-use kontiki_api::{Object, ingress::class};
+use k8s_openapi::api::{
+    core::v1::Service,
+    networking::v1::{Ingress, IngressClass},
+};
+use kontiki_api::{
+    Object,
+    ingress::{backends, class},
+};
 use kontiki_routing::{Host, normal_path};
 
 use crate::{
     canary::is_canary,
     client_certificates::{self, HostCertificates},
-    names, paths, pcre,
+    foreign, names, paths, pcre,
     profile::Profile,
     reader::{Problem, Reader, is_set, quote},
+    references::default_backend,
     snippet::PER_HOST_MAX,
     tls,
 };
@@ -52,6 +62,25 @@ pub fn problems(ingress: &Ingress, class: Option<&IngressClass>) -> Vec<Problem>
     let all: BTreeSet<Problem> =
         profile.problems.iter().cloned().chain(invalid).chain(warnings).chain(inheriting).collect();
     all.into_iter().take(PROBLEMS_MAX).collect()
+}
+
+/// Returns the problems that annotations of its Services cause an Ingress. `service` finds one of its
+/// namespace by name.
+pub fn backend_problems<Found: Borrow<Service>>(
+    ingress: &Ingress,
+    service: impl Fn(&str) -> Option<Found>,
+) -> Vec<Problem> {
+    let named =
+        backends(ingress).filter_map(|backend| Some(backend.service.as_ref()?.name.as_str()));
+    let names: BTreeSet<&str> = named.chain(default_backend(ingress)).collect();
+    let mut problems = Vec::new();
+    for name in names {
+        let Some(found) = service(name) else { continue };
+        let restrictions = foreign::on_service(found.borrow());
+        problems.extend(restrictions.iter().map(|restriction| restriction.problem(Some(name))));
+    }
+    problems.truncate(PROBLEMS_MAX);
+    problems
 }
 
 /// Whether an Ingress can have [`conflicts`].

@@ -17,7 +17,7 @@ use crate::{
     backends::{Sources, Transport},
     canary::Share,
     class::{self, Binding},
-    filters, names,
+    filters, foreign, names,
     paths::{self, PathRule},
     reader::{Problem, Reader},
     settings,
@@ -73,6 +73,10 @@ impl<'a> Profile<'a> {
         reader.inherit(class);
         check_size(ingress, &mut reader);
         reader.check_support();
+        for restriction in foreign::on_ingress(ingress, class) {
+            reader.is_closed = true;
+            reader.problems.push(restriction.problem(None));
+        }
         let binding = class.map(class::binding).unwrap_or_default();
         let unbound = binding.problem.clone();
         reader
@@ -234,8 +238,11 @@ impl<'a> Profile<'a> {
         pattern: Option<&Pattern>,
         sources: &Sources<'_>,
     ) -> Action {
-        let forward = Action::forward(self.destination(rule, sources));
-        if self.is_closed {
+        let destination = self.destination(rule, sources);
+        let is_restricted = matches!(&destination, Destination::Missing { service }
+            if sources.is_restricted(&ObjectKey::new(self.ingress.namespace(), service)));
+        let forward = Action::forward(destination);
+        if self.is_closed || is_restricted {
             return Action { closed: true, ..forward };
         }
         let settings = match settings::for_path(&self.settings.balance, rule.text) {

@@ -15,7 +15,7 @@ use kontiki_routing::{ObjectKey, action::Template};
 
 use crate::{
     catalog::{self, Support},
-    defaults, values,
+    defaults, foreign, values,
 };
 
 /// Kontiki's prefix, which takes precedence over [`NGINX`]. Other parts of Kontiki use it too.
@@ -99,7 +99,7 @@ impl<'a> Reader<'a> {
         reader
     }
 
-    fn for_object(object: &'a ObjectMeta) -> Reader<'a> {
+    pub(crate) fn for_object(object: &'a ObjectMeta) -> Reader<'a> {
         let found = annotations(object, false);
         Reader { object, found, problems: Vec::new(), is_closed: false, closes_hosts: false }
     }
@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
 
     fn refuse_default(&mut self, name: &str, found: Found<'_>) {
         let is_binding = defaults::BINDINGS.contains(&name) && found.key.starts_with(OWN);
-        if is_binding || found.key == default_class::YIELDED {
+        if is_binding || [default_class::YIELDED, foreign::ACCEPT].contains(&found.key) {
             return;
         }
         // A misspelt binding would leave an internal class public.
@@ -281,7 +281,7 @@ impl<'a> Reader<'a> {
             let is_misspelt = key.starts_with(OWN) && catalog::resembles_restriction(name);
             let consequence = match catalog::support(name) {
                 Some(Support::Works) => continue,
-                _ if asks_nothing => continue,
+                _ if asks_nothing || foreign::accepts(self.object, key) => continue,
                 Some(Support::NoMeaning) => "has no meaning here; it can be removed",
                 _ if catalog::restricts(name) || is_misspelt => {
                     self.is_closed = true;

@@ -18,7 +18,7 @@ pub(crate) fn read(reader: &mut Reader<'_>) -> Settings {
         body_max: reader
             .parse("proxy-body-size", "a size like 8m", values::size)
             .filter(|bytes| *bytes > 0),
-        buffers_requests: reader.choice("proxy-request-buffering", values::ON_OFF) == Some(true),
+        buffers_requests: buffers_requests(reader),
         retry: retry(reader),
         balance: affinity(reader).or_else(|| hash(reader)).unwrap_or_else(|| algorithm(reader)),
         close_connections: reader
@@ -29,6 +29,16 @@ pub(crate) fn read(reader: &mut Reader<'_>) -> Settings {
         preserve_trailing_slash: reader.flag("preserve-trailing-slash").unwrap_or(true),
         ..default
     }
+}
+
+pub(crate) fn buffers_requests(reader: &mut Reader<'_>) -> bool {
+    // Manifests that say `false` mean `off`.
+    let switch = |text: &str| match text.to_ascii_lowercase().as_str() {
+        "on" => Some(true),
+        "off" => Some(false),
+        _ => values::boolean(text),
+    };
+    reader.parse("proxy-request-buffering", "on or off", switch) != Some(false)
 }
 
 fn retry(reader: &mut Reader<'_>) -> Retry {

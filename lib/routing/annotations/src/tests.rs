@@ -1,6 +1,7 @@
 //! Tests of the routes and Events that Ingresses produce.
 
 mod events;
+mod foreign;
 mod routes;
 
 use std::sync::Arc;
@@ -84,6 +85,11 @@ fn site(all: &[Arc<Ingress>], host: &Host, external_names: bool) -> Site {
             let grpc = json!({"name": "grpc", "port": 9000, "appProtocol": "kubernetes.io/h2c"});
             let spec = match key.name.as_str() {
                 "web" => json!({"ports": [{"name": "http", "port": 80}, grpc]}),
+                "staff" => {
+                    let metadata = json!({"annotations": {"konghq.com/plugins": "key-auth"}});
+                    let service = json!({"metadata": metadata, "spec": {"ports": [{"port": 80}]}});
+                    return Some(Arc::new(Service::from_value(service).unwrap()));
+                }
                 "far" => json!({"type": "ExternalName", "externalName": "far.example"}),
                 _ => return None,
             };

@@ -40,7 +40,8 @@ pub(crate) fn range(text: &str) -> Option<IpNet> {
     text.parse().ok().or(text.parse::<IpAddr>().ok().map(IpNet::from))
 }
 
-pub(crate) fn ranges(text: &str) -> Option<Vec<IpNet>> {
+/// Parses the value of an annotation with source ranges.
+pub fn ranges(text: &str) -> Option<Vec<IpNet>> {
     text.split(',').map(|entry| range(entry.trim())).collect()
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
+use kontiki_annotations::foreign;
 use kontiki_api::Object;
 use kontiki_client::ObjectKey;
 use kontiki_routing::{
@@ -78,6 +79,11 @@ impl<'a> Backends<'a> {
         let Some(service) = self.cluster.service(&key) else {
             return Err(Reason::BackendNotFound.with(format!("Service {key} does not exist")));
         };
+        if let Some(restriction) = foreign::on_service(&service).first() {
+            let remedy = restriction.remedy();
+            let message = format!("Service {key}: {restriction}; {remedy} there");
+            return Err(Reason::RefNotPermitted.with(message));
+        }
         let port = self.port(&key, &service, backend.target.port.unwrap_or_default())?;
         let name = port.name.as_deref().unwrap_or_default();
         let tls = self.tls(&key, name)?;

@@ -93,7 +93,12 @@ impl Merged {
         for listener in self.listeners_mut().filter(|listener| listener.protocol.is_ok()) {
             match if is_shared { shared.claim(&key, listener) } else { Ok(None) } {
                 Err(problem) => listener.protocol = Err(problem),
-                Ok(Some(port)) => listener.socket = Some(port),
+                Ok(Some(port)) => {
+                    listener.socket = Some(port);
+                    if listener.misplaced_guard.is_none() {
+                        listener.misplaced_guard = misplaced_guards::on_shared_port(&gateway);
+                    }
+                }
                 Ok(None) => {
                     let (number, transport) = listener.port();
                     listener.socket = service.as_ref().and_then(|service| {

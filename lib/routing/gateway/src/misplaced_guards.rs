@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use kontiki_annotations::guards;
-use kontiki_api::Object;
+use kontiki_annotations::{foreign, guards};
+use kontiki_api::{Object, load_balancer::SOURCE_RANGES_ANNOTATION};
 
 use crate::{
     problem::{Problem, Reason},
@@ -13,12 +13,31 @@ use crate::{
 /// Returns the problem of a GatewayClass, Gateway or ListenerSet with an annotation that may
 /// restrict access. Only routes enforce such annotations.
 pub(crate) fn on<T: Object>(object: &T) -> Option<Problem> {
+    if let Some(restriction) = foreign::on_object(object.metadata()).first() {
+        return Some(Reason::UnsupportedValue.with(format!(
+            "{} {}: {restriction}, so all clients are refused; {}",
+            T::KIND,
+            object.name(),
+            restriction.remedy()
+        )));
+    }
     among(object.metadata().annotations.as_ref()?, object)
 }
 
 /// Like [`on`], but also looks at the annotations for the Gateway's Service.
 pub(crate) fn on_gateway(gateway: &Gateway) -> Option<Problem> {
     on(gateway).or_else(|| among(&gateway.spec.infrastructure.annotations, gateway))
+}
+
+/// Returns the problem of a listener on a shared port, whose clients do not pass the Gateway's Service.
+pub(crate) fn on_shared_port(gateway: &Gateway) -> Option<Problem> {
+    let ranges = gateway.spec.infrastructure.annotations.get(SOURCE_RANGES_ANNOTATION);
+    ranges.filter(|ranges| !ranges.trim().is_empty())?;
+    Some(Reason::UnsupportedValue.with(format!(
+        "annotation {SOURCE_RANGES_ANNOTATION} of Gateway {} cannot be enforced on a shared port, so \
+         all clients are refused; use kontiki.dev/allowlist-source-range on the routes instead",
+        gateway.name()
+    )))
 }
 
 fn among<T: Object>(annotations: &BTreeMap<String, String>, owner: &T) -> Option<Problem> {

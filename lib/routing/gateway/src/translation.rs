@@ -1,7 +1,11 @@
 //! Translates one route into the model of the proxy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
+use kontiki_annotations::guards::buffers_requests;
 use kontiki_routing::{Host, Kind, ListenerId, Source, listener::StreamRoute};
 
 use crate::{
@@ -50,6 +54,7 @@ impl Gateways {
             RouteKind::Udp => Kind::UdpRoute,
         };
         let created = route.meta().creation_timestamp.as_ref().map(|time| time.0);
+        let streams_requests = !buffers_requests(route.meta());
         let mut translated = Translated::default();
         for (ListenerGroup { origination, is_closed }, hosts) in groups {
             let backends = Backends::new(self, route, origination, cluster);
@@ -62,6 +67,9 @@ impl Gateways {
                 for rule in &mut rules {
                     rule.action.closed = is_closed;
                     rule.action.access = access.clone().unwrap_or_default();
+                    if streams_requests {
+                        Arc::make_mut(&mut rule.action.settings).buffers_requests = false;
+                    }
                 }
                 translated.routes.push(kontiki_routing::Route { source, created, hosts, rules });
             } else {

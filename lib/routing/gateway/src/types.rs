@@ -27,7 +27,7 @@ use std::collections::BTreeSet;
 
 pub use gateways::*;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kontiki_annotations::guards::is_guard;
+use kontiki_annotations::guards::is_read;
 use kontiki_api::{
     Object,
     typed::{self, DecodeError},
@@ -72,19 +72,19 @@ fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<ObjectMeta, D::Error> 
     typed::decode_metadata(object.as_bytes()).map_err(D::Error::custom)
 }
 
-/// Reads the metadata of a route. Only the annotations that restrict access are kept, because the
+/// Reads the metadata of a route. Only the annotations that the proxy reads are kept, because the
 /// others often hold a copy of the route.
 fn route_metadata<'de, D: Deserializer<'de>>(from: D) -> Result<ObjectMeta, D::Error> {
     let mut metadata = ObjectMeta { labels: None, owner_references: None, ..metadata(from)? };
     if let Some(annotations) = &mut metadata.annotations {
-        annotations.retain(|key, _| is_guard(key));
+        annotations.retain(|key, _| is_read(key));
     }
     metadata.annotations.take_if(|annotations| annotations.is_empty());
     Ok(metadata)
 }
 
-fn guards(metadata: &ObjectMeta) -> impl Iterator<Item = (&String, &String)> {
-    metadata.annotations.iter().flatten().filter(|(key, _)| is_guard(key))
+fn annotations(metadata: &ObjectMeta) -> impl Iterator<Item = (&String, &String)> {
+    metadata.annotations.iter().flatten().filter(|(key, _)| is_read(key))
 }
 
 macro_rules! objects {
@@ -100,13 +100,13 @@ macro_rules! objects {
             pub status: RawStatus,
         }
 
-        /// Compares namespace, name, UID, spec and the annotations that restrict access. The status
+        /// Compares namespace, name, UID, spec and the annotations that the proxy reads. The status
         /// and all other metadata are ignored.
         impl PartialEq for $name {
             fn eq(&self, other: &Self) -> bool {
                 (self.namespace(), self.name(), self.uid(), &self.spec)
                     == (other.namespace(), other.name(), other.uid(), &other.spec)
-                    && guards(&self.metadata).eq(guards(&other.metadata))
+                    && annotations(&self.metadata).eq(annotations(&other.metadata))
             }
         }
 

@@ -19,7 +19,7 @@ use crate::{
     expiring::Expiring,
     forwarded::Client,
     named,
-    request::{Outgoing, PodRequest, without_port},
+    request::{Outgoing, PodRequest, is_grpc, without_port},
     variables::{Groups, TARGET, Variables, scheme},
 };
 
@@ -166,9 +166,6 @@ impl External {
 /// Removes gRPC's content type, with which an intermediate proxy would report its own errors with
 /// status 200.
 fn hide_grpc_content_type(headers: &mut HeaderMap) {
-    let is_grpc = |value: &HeaderValue| {
-        value.as_bytes().trim_ascii().to_ascii_lowercase().starts_with(b"application/grpc")
-    };
     let sent = headers.get_all(header::CONTENT_TYPE).iter();
     let shown: Vec<HeaderValue> = sent.filter(|value| !is_grpc(value)).cloned().collect();
     headers.remove(header::CONTENT_TYPE);

@@ -3,11 +3,14 @@
 
 use std::{
     collections::HashMap,
-    fs::File,
+    fs::{DirBuilder, File},
     future::poll_fn,
     io::{self, Write},
-    os::unix::fs::FileExt,
-    path::PathBuf,
+    os::{
+        fd::{AsFd, BorrowedFd, OwnedFd},
+        unix::fs::{DirBuilderExt, FileExt},
+    },
+    path::Path,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -17,6 +20,10 @@ use bytes::{Bytes, BytesMut};
 use http::StatusCode;
 use http_body::{Body, Frame};
 use parking_lot::Mutex;
+use rustix::{
+    fs::{AtFlags, Mode, OFlags, fstatvfs, openat, unlinkat},
+    io::Errno,
+};
 
 use super::{NextFrame, RequestBody, Source};
 use crate::{
@@ -45,7 +52,9 @@ const NO_SPACE: ErrorResponse =
 
 /// Temporary storage for large bodies. The files have no names, so a crash leaves none behind.
 pub(crate) struct Spool {
-    directory: PathBuf,
+    /// The open directory, so that the proxy needs no access to the path that leads to it. Without
+    /// one, only small bodies are buffered.
+    directory: Option<OwnedFd>,
     reserved: Mutex<HashMap<Option<Owner>, u64>>,
 }
 
@@ -65,7 +74,13 @@ pub(super) struct Spooled {
 }
 
 impl Spool {
-    pub(crate) fn new(directory: PathBuf) -> Arc<Spool> {
+    /// Opens the directory for a spool, and creates it if it is missing.
+    pub(crate) fn open_directory(path: &Path) -> io::Result<OwnedFd> {
+        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+        Ok(File::open(path)?.into())
+    }
+
+    pub(crate) fn new(directory: Option<OwnedFd>) -> Arc<Spool> {
         Arc::new(Spool { directory, reserved: Mutex::default() })
     }
 
@@ -85,7 +100,7 @@ impl Spool {
         mut body: RequestBody,
     ) -> Result<RequestBody, ErrorResponse> {
         let no_space = |error: io::Error| {
-            tracing::debug!("cannot store a request in {}: {error}", self.directory.display());
+            tracing::debug!("cannot store a request: {error}");
             NO_SPACE
         };
         let owner = body.owner();
@@ -107,8 +122,12 @@ impl Spool {
     }
 
     async fn create(self: &Arc<Self>, owner: Option<Owner>) -> io::Result<Spooled> {
-        let directory = self.directory.clone();
-        let file = blocking::run(|| tempfile::tempfile_in(directory)).await??;
+        let spool = self.clone();
+        let create = move || {
+            let directory = spool.directory.as_ref().ok_or(io::ErrorKind::NotFound)?;
+            nameless_file(directory.as_fd())
+        };
+        let file = blocking::run(create).await??;
         Ok(Spooled {
             file: Arc::new(file),
             position: 0,
@@ -118,6 +137,22 @@ impl Spool {
             owner,
             spool: self.clone(),
         })
+    }
+}
+
+fn nameless_file(directory: BorrowedFd<'_>) -> io::Result<File> {
+    let open = |name: &str, flags| {
+        openat(directory, name, flags | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)
+    };
+    match open(".", OFlags::TMPFILE) {
+        // Some file systems, such as overlayfs, can only create a file with a name.
+        Err(Errno::OPNOTSUPP) => {
+            let name = format!("{:032x}", rand::random::<u128>());
+            let file = open(&name, OFlags::CREATE | OFlags::EXCL)?;
+            unlinkat(directory, &name, AtFlags::empty())?;
+            Ok(file.into())
+        }
+        opened => Ok(opened?.into()),
     }
 }
 
@@ -131,8 +166,8 @@ impl Spooled {
     async fn append(&mut self, bytes: BytesMut) -> io::Result<()> {
         self.length += bytes.len() as u64;
         if self.length > self.reserved {
-            let directory = self.spool.directory.clone();
-            let disk = blocking::run(|| rustix::fs::statvfs(directory)).await??;
+            let file = self.file.clone();
+            let disk = blocking::run(move || fstatvfs(&*file)).await??;
             let free = disk.f_bavail.saturating_mul(disk.f_frsize);
             let size = disk.f_blocks.saturating_mul(disk.f_frsize);
             let more = self.length - self.reserved + STEP_BYTES;
@@ -184,7 +219,7 @@ mod tests {
     fn uploads_cause_no_eviction_and_leave_room_for_other_clients() {
         const GIB: u64 = 1 << 30;
         assert_eq!([18 * GIB, 10 * GIB, 3].map(|free| room(free, 100 * GIB)), [GIB, ROOM_MIN, 1]);
-        let spool = Spool::new(PathBuf::new());
+        let spool = Spool::new(None);
         let [greedy, other] = [1, 2].map(|host| Some(Owner::new([192, 0, 2, host].into())));
         assert!(spool.reserve(greedy, 50, 100));
         assert!(!spool.reserve(greedy, 1, 100));

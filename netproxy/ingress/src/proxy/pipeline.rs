@@ -7,7 +7,6 @@
 use std::{iter, slice, sync::Arc};
 
 use http::{HeaderMap, HeaderName, Method, Response, StatusCode, header};
-use http_body::Body;
 use kontiki_routing::{
     BackendKey, ListenerId, Reach, Request,
     access::Access,
@@ -162,8 +161,8 @@ impl<'a> Pipeline<'a> {
             self.balance = &Balance::LeastBusy;
         }
         let key = key?;
-        let lacks_length = body.size_hint().exact().is_none() && !key.protocol.is_http2();
-        if self.live.action.settings.buffers_requests && lacks_length {
+        if body.needs_length(self.sent.head, &self.live.action.settings) && !key.protocol.is_http2()
+        {
             body = Box::pin(self.proxy.spool.store(body)).await?;
         }
         self.forward(key, &mut filtered, body).await

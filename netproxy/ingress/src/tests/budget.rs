@@ -97,7 +97,9 @@ async fn tiny_frames_count_only_while_they_wait() {
         }
     });
     world.service("web", &[reading.await]).await;
-    world.apply(ingress("web", "shop.example", "/", "web")).await;
+    let mut streaming = ingress("web", "shop.example", "/", "web");
+    streaming["metadata"]["annotations"] = json!({"kontiki.dev/proxy-request-buffering": "off"});
+    world.apply(streaming).await;
     let silent = pod(|_| std::future::pending()).await;
     let mut guarded = ingress("guarded", "shop.example", "/guarded", "web");
     guarded["metadata"]["annotations"] =

@@ -221,8 +221,12 @@ async fn length_of_a_body_cannot_be_read_in_two_ways() {
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.contains("\ntransfer-encoding: chunked\n"), "{answer}");
-    assert!(!answer.contains("content-length: 99"), "{answer}");
+    assert!(answer.contains("\ncontent-length: 3\n"), "{answer}");
+    assert!(
+        !answer.contains("content-length: 99")
+            && !answer.contains("\ntransfer-encoding: chunked\n"),
+        "{answer}"
+    );
 }
 
 #[tokio::test]

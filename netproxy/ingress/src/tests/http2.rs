@@ -11,7 +11,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use kontiki_routing::Protocol;
 use tokio::net::TcpStream;
 
-use super::world::{Setup, World, connections, echo, pod, read, run, unreachable};
+use super::world::{Setup, World, connections, echo, pod, read, run, streaming, unreachable};
 
 async fn client(world: &World) -> http2::SendRequest<Full<Bytes>> {
     let stream = TcpStream::connect(world.http).await.unwrap();
@@ -66,6 +66,25 @@ async fn requests_over_http2_reach_pods_that_speak_http1() {
         assert_eq!(status, StatusCode::OK);
         assert!(body.starts_with("POST /shop.Cart/Add HTTP/1.1\n"), "{body}");
         assert!(body.contains("\nhost: shop.example\n") && !body.contains("\nte:"), "{body}");
+    }
+}
+
+#[tokio::test]
+async fn uploads_without_a_length_get_one_unless_they_are_grpc() {
+    let world = World::start(&[pod(echo).await], Setup::default()).await;
+    let stream = TcpStream::connect(world.http).await.unwrap();
+    let (mut client, io) = h2::client::handshake(stream).await.unwrap();
+    run(async move { drop(io.await) });
+    for (kind, expected) in [
+        ("text/plain", "\ncontent-length: 5\n"),
+        ("application/grpc-web+proto", "\ntransfer-encoding: chunked\n"),
+    ] {
+        let request = Request::put("http://shop.example/").header("content-type", kind);
+        let (response, mut body) = client.send_request(request.body(()).unwrap(), false).unwrap();
+        body.send_data("hello".into(), true).unwrap();
+        let echoed = response.await.unwrap().into_body().data().await.unwrap().unwrap();
+        let echoed = String::from_utf8_lossy(&echoed);
+        assert!(echoed.contains(expected), "{echoed}");
     }
 }
 
@@ -145,7 +164,7 @@ async fn an_upload_to_a_busy_pod_stalls_no_other_of_its_connection() {
         let length = request.into_body().collect().await.unwrap().to_bytes().len();
         Response::new(Full::from(length.to_string()))
     });
-    let world = World::start(&[pod.await], Setup::default()).await;
+    let world = World::start(&[pod.await], streaming()).await;
     let stream = TcpStream::connect(world.http).await.unwrap();
     let (mut client, io) = h2::client::handshake(stream).await.unwrap();
     run(async move { drop(io.await) });

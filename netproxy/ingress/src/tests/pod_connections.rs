@@ -14,7 +14,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use super::world::{Setup, World, connections, post};
+use super::world::{Setup, World, connections, post, streaming};
 
 /// Reads up to and including `end`; `None` if the connection ends before.
 async fn read_until(stream: &mut TcpStream, end: &str) -> Option<String> {
@@ -132,7 +132,7 @@ async fn trailers_cannot_tell_about_the_client() {
         let response = format!("HTTP/1.1 200 {}\r\n\r\n", body.replace("\r\n", "|"));
         stream.write_all(response.as_bytes()).await.unwrap();
     });
-    let world = World::start(&[pod.await], Setup::default()).await;
+    let world = World::start(&[pod.await], streaming()).await;
     let rest = "transfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\nx-real-ip: 1\r\nsum: 7\r\n\r\n";
     let status = read_until(&mut begin(&world, "POST", rest).await, "\r\n").await.unwrap();
     assert_eq!(status, "HTTP/1.1 200 1|a|0|sum: 7||\r\n");

@@ -84,6 +84,7 @@ impl World {
             https_port: Some(https),
             cluster_domain: "cluster.local".to_owned(),
             drain: Drain::new(WAIT_MAX),
+            spool_dir: Some(std::env::temp_dir()),
             ..Options::default()
         };
         change(&mut options);
@@ -195,5 +196,11 @@ fn is_listening(port: u16) -> bool {
 /// Settings with a short timeout, for pods that never answer.
 pub(super) fn impatient() -> Setup {
     let settings = Settings { read_timeout: Duration::from_millis(100), ..Settings::default() };
+    Setup { settings, ..Setup::default() }
+}
+
+/// Settings with which bodies without a length reach pods while they arrive.
+pub(super) fn streaming() -> Setup {
+    let settings = Settings { buffers_requests: false, ..Settings::default() };
     Setup { settings, ..Setup::default() }
 }

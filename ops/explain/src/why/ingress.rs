@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use kontiki_annotations as annotations;
+use kontiki_annotations::{self as annotations, foreign};
 use kontiki_api::{
     Object, ingress,
     k8s_openapi::api::{
@@ -23,11 +23,21 @@ use super::{
 pub(super) fn explain(facts: &Facts, object: &Value) -> Explanation {
     let typed = Ingress::read(object).unwrap_or_default();
     let mut causes = Vec::from_iter(class_cause(facts, &typed));
+    let class = find_class(facts, &typed).filter(ingress::is_ours);
+    if let Some(class) = &class {
+        let restrictions = foreign::on_ingress(&typed, Some(class));
+        causes.extend(restrictions.iter().map(closed_by));
+    }
     let backends = ingress::backends(&typed).filter_map(|backend| backend.service.as_ref());
     for service in backends.map(|backend| &backend.name).collect::<BTreeSet<_>>() {
         match facts.get(SERVICES, meta::namespace(object), service) {
             Lookup::Found(service) => {
-                causes.extend(through(&name(service), service::explain(facts, service).causes));
+                let mut of_service = service::explain(facts, service).causes;
+                if class.is_some() {
+                    let typed = Service::read(service).unwrap_or_default();
+                    of_service.extend(foreign::on_service(&typed).iter().map(closed_by));
+                }
+                causes.extend(through(&name(service), of_service));
             }
             Lookup::Missing => causes.push(Cause::new(
                 format!("its Service {service} does not exist"),
@@ -55,6 +65,10 @@ pub(super) fn explain(facts: &Facts, object: &Value) -> Explanation {
         true => Explanation::fine("has an address, and no failed requests are reported"),
         false => Explanation::new("has problems", causes),
     }
+}
+
+fn closed_by(restriction: &foreign::Restriction<'_>) -> Cause {
+    Cause::new(format!("{restriction}, so requests get 503"), restriction.remedy())
 }
 
 fn class_cause(facts: &Facts, typed: &Ingress) -> Option<Cause> {
@@ -97,6 +111,8 @@ fn current_warnings<'a>(facts: &'a Facts, object: &Value, typed: &Ingress) -> Ve
                 let class = find_class(facts, typed).filter(ingress::is_ours);
                 class.is_some_and(|class| annotations::problems(typed, Some(&class)).is_empty())
             }
+            // These are causes of their own, if the class can be read.
+            (foreign::REASON, _) => find_class(facts, typed).is_some(),
             ("HostConflict", _) => is_free_of_conflicts(facts, typed),
             _ => false,
         };

@@ -231,6 +231,28 @@ fn a_pod_on_an_unreachable_node_does_not_count_as_ready() {
 }
 
 #[test]
+fn a_replaced_pod_says_what_it_is_kept_for() {
+    let cause = kontiki_replacement::ReplacementCause {
+        reason: kontiki_replacement::ReplacementReason::Unreachable,
+        node: "a".to_owned(),
+        since: Timestamp::UNIX_EPOCH,
+    };
+    let annotation = format!("{}: '{cause}'", kontiki_replacement::ReplacementCause::ANNOTATION);
+    for (volume, expected) in
+        [("emptyDir", "for the data in its emptyDir"), ("secret", "until its replacement")]
+    {
+        let pod = format!(
+            "is: Pod/p, metadata: {{annotations: {{{annotation}}}}}, \
+             spec: {{nodeName: a, volumes: [{{name: v, {volume}: {{}}}}]}}"
+        );
+        check(&[(
+            &[&pod, UNREACHABLE_NODE],
+            &format!("is on the lost node a | node/a... | it is kept {expected}"),
+        )]);
+    }
+}
+
+#[test]
 fn workloads_are_explained_by_what_they_own() {
     let status = |fields: &str| {
         format!("metadata: {{generation: 1}}, status: {{observedGeneration: 1, {fields}}}")
@@ -368,6 +390,20 @@ fn ingresses_are_explained_by_their_class_their_services_and_the_causes_that_nod
         (&[&served, class, "is: Service/web"], " | service/web: it has no selector"),
         (&[&served, class, service, &refused], " | it has Warning...ConnectionRefused: status 502"),
     ]);
+}
+
+#[test]
+fn restrictions_for_other_controllers_are_named_without_an_event() {
+    let plugin = "annotations: {konghq.com/plugins: key-auth}";
+    let spec = "spec: {ingressClassName: c, defaultBackend: {service: {name: web}}}";
+    let class = "is: IngressClass/c, spec: {controller: kontiki.dev/ingress}";
+    for (of_ingress, of_service) in [(plugin, ""), ("", plugin)] {
+        let ingress = format!("is: Ingress/shop, metadata: {{{of_ingress}}}, {spec}");
+        let service = format!("is: Service/web, metadata: {{{of_service}}}");
+        let text = explained(&[&ingress, class, &service], &[]);
+        assert!(text.contains("konghq.com/plugins may restrict access"), "{text}");
+        assert!(text.contains("kontiki.dev/accept-unenforced"), "{text}");
+    }
 }
 
 #[test]

@@ -141,6 +141,7 @@ pub(super) fn is_ours(name: &str) -> bool {
         "images",
         "import-ended",
         "importing",
+        "ingress-uploads",
         "kubelet",
         linked_settings::RECORD,
         "local-snapshots",

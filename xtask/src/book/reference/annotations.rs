@@ -14,6 +14,7 @@ type Row = [&'static str; 5];
 #[rustfmt::skip]
 const FOR_USERS: &[Row] = &[
     ["accept-damage", "PersistentVolume", "you", "With `true`, the restore of a damaged backup goes on, and fills lost data with zeros.", "operate/restore.md"],
+    ["accept-unenforced", "Ingress, IngressClass, Service, routes and Gateways", "you", "Restrictions for other controllers that may be ignored, separated by commas.", "network/ingress-access.md"],
     ["acme", "Ingress, Gateway, ListenerSet", "you", "With `true`, the object gets its certificates from the authority of `--acme`.", "network/certificates.md"],
     ["addresses", "IngressClass", "you", "Ranges of the nodes' addresses; the class is served only at these.", "network/ingress.md"],
     ["after-backup", "Pod", "you", "A command, as a JSON array, that runs after the pod's volumes are copied for a backup.", "operate/backup.md"],

@@ -43,11 +43,14 @@ fn invalid_backend_keeps_its_share_and_the_route_is_accepted() {
             ("name: external, port: 80", "InvalidKind"),
             ("name: web, port: 80, namespace: other", "RefNotPermitted"),
             ("name: none, port: 80, namespace: other", "RefNotPermitted"),
+            ("name: staff, port: 80", "RefNotPermitted"),
         ] {
             let mut world = World::with("HTTP 80, TLS 443, TCP 53");
             world.add("Service", "external", "type: ExternalName, ports: [{port: 80}]");
             world.add("Service", "loop", "ports: [{port: 80}]")["metadata"]["ownerReferences"] =
                 yaml("[{kind: Gateway}]");
+            world.add("Service", "staff", "ports: [{port: 80}]")["metadata"]["annotations"] =
+                yaml("{konghq.com/plugins: key-auth}");
             let valid = "{name: web, port: 80}, {name: web, port: 80, weight: 0}";
             world.route(kind, &format!("{{backendRefs: [{{{backend}}}, {valid}]}}"));
             let expected = [format!("!ResolvedRefs:{reason}")];

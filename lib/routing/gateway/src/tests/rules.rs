@@ -8,7 +8,8 @@ use kontiki_routing::{
     action::{Action, Filter, HeaderChanges, PathChange, Redirect, Settings, Template},
 };
 
-use super::world::World;
+use super::world::{World, yaml};
+use crate::Addresses;
 
 const WEB: &str = "backendRefs: [{name: web, port: 80}]";
 
@@ -189,5 +190,45 @@ fn route_without_a_valid_rule_is_refused_and_stays_closed() {
         assert_eq!(world.entries("route", "parents"), [expected]);
         assert_eq!(world.status("edge")["listeners"][0]["attachedRoutes"].as_u64(), Some(0));
         assert_eq!(world.translate("route").routes[0].rules[0].action, Action::default());
+    }
+}
+
+#[test]
+fn restrictions_that_are_not_applied_close_a_route() {
+    let ranges = "{service.beta.kubernetes.io/load-balancer-source-ranges: 10.0.0.0/8}";
+    let accepted = "{konghq.com/plugins: cors, kontiki.dev/accept-unenforced: cors}";
+    for (object, annotations, is_shared, is_closed) in [
+        ("route", "{konghq.com/plugins: key-auth}", false, true),
+        ("route", accepted, false, false),
+        ("edge", "{konghq.com/plugins: key-auth}", false, true),
+        ("edge", accepted, false, false),
+        ("infrastructure", ranges, true, true),
+        ("infrastructure", ranges, false, false),
+    ] {
+        let mut world = World::with("HTTP 80");
+        if is_shared {
+            world.addresses = Addresses::Shared(Vec::new());
+        }
+        world.route("HTTPRoute", "{backendRefs: [{name: web, port: 80}]}");
+        let holder = match object {
+            "infrastructure" => &mut world.object("edge")["spec"]["infrastructure"],
+            name => &mut world.object(name)["metadata"],
+        };
+        holder["annotations"] = yaml(annotations);
+        let action = &world.translate("route").routes[0].rules[0].action;
+        assert_eq!(action.closed, is_closed, "{object} {annotations}");
+    }
+}
+
+#[test]
+fn uploads_are_buffered_unless_the_route_turns_that_off() {
+    for (annotations, buffers) in
+        [("{}", true), ("{kontiki.dev/proxy-request-buffering: 'off'}", false)]
+    {
+        let mut world = World::with("HTTP 80");
+        world.route("HTTPRoute", "{backendRefs: [{name: web, port: 80}]}");
+        world.object("route")["metadata"]["annotations"] = yaml(annotations);
+        let action = &world.translate("route").routes[0].rules[0].action;
+        assert_eq!(action.settings.buffers_requests, buffers, "{annotations}");
     }
 }

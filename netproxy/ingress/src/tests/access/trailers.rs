@@ -32,7 +32,8 @@ async fn trailers_bypass_neither_filters_nor_the_authentication_service() {
             (("configuration-snippet", "proxy_set_header X-Role guest;"), "[sum]"),
             (("auth-url", "http://auth.shop.svc/"), "[]"),
         ] {
-            annotate(&world, &[("backend-protocol", protocol), annotation]).await;
+            let streams = ("proxy-request-buffering", "off");
+            annotate(&world, &[("backend-protocol", protocol), streams, annotation]).await;
             let mut stream = TcpStream::connect(world.http).await.unwrap();
             stream.write_all(REQUEST.as_bytes()).await.unwrap();
             let mut response = String::new();

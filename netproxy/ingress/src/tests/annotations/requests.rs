@@ -145,7 +145,8 @@ pub(crate) async fn a_buffered_body_reaches_the_pod_with_its_length() {
     use http::{Request, Response};
     use http_body_util::{BodyExt, Full, StreamBody};
     let folder = tempfile::tempdir().unwrap();
-    let world = World::with(|options| options.spool_dir = folder.path().to_owned()).await;
+    let world =
+        World::with(|options| options.spool_dir = Some(folder.path().join("uploads"))).await;
     let measuring = pod(async |request| {
         let length = request.headers().get("content-length").cloned();
         let body = request.into_body().collect().await.unwrap().to_bytes();
@@ -153,24 +154,33 @@ pub(crate) async fn a_buffered_body_reaches_the_pod_with_its_length() {
             body.iter().enumerate().all(|(at, byte)| usize::from(*byte) == at / 1000 % 256);
         Response::new(Full::from(format!("{length:?} {} {is_intact}", body.len())))
     });
-    world.service("web", &[measuring.await]).await;
-    let upload = async |parts: usize| {
+    let measuring = measuring.await;
+    world.service("web", &[measuring]).await;
+    let send = async |proxy: std::net::SocketAddr, parts: usize| {
         let part = |at: usize| {
             Ok::<_, std::io::Error>(http_body::Frame::data(Bytes::from(vec![at as u8; 1000])))
         };
         let body = StreamBody::new(futures::stream::iter((0..parts).map(part)));
         let request = Request::put("/").header("host", "shop.example").body(body).unwrap();
-        let stream = tokio::net::TcpStream::connect(world.http).await.unwrap();
+        let stream = tokio::net::TcpStream::connect(proxy).await.unwrap();
         let response = kontiki_base::http1::send_once(stream, request).await.unwrap();
         crate::tests::world::read(response).await.unwrap()
     };
-    annotate(&world, "").await;
+    let upload = |parts| send(world.http, parts);
+    annotate(&world, "proxy-request-buffering=off").await;
     assert_eq!(upload(2).await.2, "None 2000 true");
-    annotate(&world, "proxy-request-buffering=on").await;
+    annotate(&world, "").await;
+    // The proxy must not need the path.
+    let moved = folder.path().join("moved");
+    std::fs::rename(folder.path().join("uploads"), &moved).unwrap();
     assert_eq!(upload(2).await.2, "Some(\"2000\") 2000 true");
     assert_eq!(upload(3000).await.2, "Some(\"3000000\") 3000000 true");
     // `remove_dir` fails unless the folder is empty, so this also checks that no spool file is
     // left.
-    std::fs::remove_dir(folder.path()).unwrap();
-    assert_eq!(upload(70).await.0, 503);
+    std::fs::remove_dir(moved).unwrap();
+
+    let world = World::with(|options| options.spool_dir = None).await;
+    world.service("web", &[measuring]).await;
+    annotate(&world, "").await;
+    assert_eq!(send(world.http, 70).await.0, 503);
 }

@@ -1,6 +1,6 @@
 //! Add-ons that stay although Kontiki has their function, and parts of k3s that end with it.
 
-use k8s_openapi::api::networking::v1::Ingress;
+use k8s_openapi::api::{core::v1::Service, networking::v1::Ingress};
 use kontiki_api::{Object, meta};
 use kontiki_command::object::{items, text};
 
@@ -60,14 +60,18 @@ fn needless(snapshot: &Snapshot) -> Option<Finding> {
 fn ingress(snapshot: &Snapshot) -> Finding {
     let mut differing = Vec::new();
     for object in snapshot.all("ingresses") {
-        let annotations = object["metadata"]["annotations"].as_object().into_iter().flatten();
-        let mut keys = annotations.map(|(key, _)| key.as_str());
-        let of_traefik = keys.find(|key| key.starts_with("traefik.ingress.kubernetes.io/"));
-        let problems =
-            Ingress::read(object).map(|typed| kontiki_annotations::problems(&typed, None));
-        let problem = problems.ok().and_then(|problems| problems.into_iter().next());
-        let reason = of_traefik.map(str::to_owned).or_else(|| problem.map(|found| found.message));
-        differing.extend(reason.map(|reason| (full_name(object), reason)));
+        let Ok(typed) = Ingress::read(object) else { continue };
+        let service = |name: &str| {
+            let mut all = snapshot.all("services");
+            let key = (typed.namespace(), name);
+            let found =
+                all.find(|service| (meta::namespace(service), meta::name(service)) == key)?;
+            Service::read(found).ok()
+        };
+        let mut problems = kontiki_annotations::problems(&typed, None);
+        problems.extend(kontiki_annotations::backend_problems(&typed, service));
+        differing
+            .extend(problems.into_iter().next().map(|first| (full_name(object), first.message)));
     }
     let text = "Kontiki's Ingress stays off, so ports 80 and 443 are as before.";
     let Some((name, reason)) = differing.first() else {
