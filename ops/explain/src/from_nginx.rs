@@ -1,7 +1,9 @@
 //! `kontiki from-ingress-nginx`: reports what would change if the built-in proxy replaced an
 //! installed ingress-nginx. The command is read-only and works on any Kubernetes cluster.
 
+mod balancers;
 mod controller;
+mod loss;
 mod lost_guards;
 mod paths;
 mod report;
@@ -19,7 +21,7 @@ use kontiki_api::{
     },
 };
 use kontiki_client::{Client, ListOptions};
-use kontiki_command::{block_on, render::printable, session::ConnectionArguments};
+use kontiki_command::{block_on, session::ConnectionArguments};
 
 use self::controller::Controller;
 
@@ -27,6 +29,9 @@ use self::controller::Controller;
 pub struct Arguments {
     #[command(flatten)]
     connection: ConnectionArguments,
+    /// Restrictions that may end, by the names that a refusal gives
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    accept: Vec<String>,
 }
 
 pub fn run(arguments: Arguments) -> Result<ExitCode> {
@@ -65,11 +70,20 @@ async fn print(arguments: Arguments) -> Result<()> {
     let services = all(client).await?;
     // Output is buffered, so that an error leaves no partial file that could be applied.
     let mut text = String::new();
+    let mut losses = Vec::new();
+    let mut summaries = Vec::new();
     for controller in &controllers {
         let config = config(client, controller).await?;
-        text += &report::render(controller, &config, &classes, &ingresses, &services);
+        let report = report::render(controller, &config, &classes, &ingresses, &services);
+        text += &report.text;
+        losses.extend(report.losses);
+        summaries.push(report.summary);
     }
-    session.output.data(&printable(&text))?;
+    loss::require_accepted(&losses, &arguments.accept)?;
+    session.output.data(&text)?;
+    for summary in summaries {
+        session.output.note(&format!("{summary} Read the comments before you apply the classes."));
+    }
     Ok(())
 }
 

@@ -67,6 +67,14 @@ impl Controller {
             || self.flag("publish-service") == Some(name.as_str())
     }
 
+    /// Whether its pods listen at the addresses of their nodes.
+    pub(super) fn is_on_host(&self) -> bool {
+        let spec = &self.pod_template["spec"];
+        let mut ports =
+            items(&spec["containers"]).iter().flat_map(|container| items(&container["ports"]));
+        spec["hostNetwork"].as_bool() == Some(true) || ports.any(|port| !port["hostPort"].is_null())
+    }
+
     /// Returns a flag's value, or `None` if the flag is missing or turned off.
     pub(super) fn flag(&self, name: &str) -> Option<&str> {
         self.flags.get(name).map(String::as_str).filter(|value| !matches!(*value, "" | "false"))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ipnet::IpNet;
 use kontiki_api::{Object, k8s_openapi::api::networking::v1::Ingress};
 
 /// Returns a remark for each such annotation of an Ingress, or of another one with the same host.
@@ -33,6 +34,23 @@ pub(super) fn remarks(ingress: &Ingress, served: &[&Ingress]) -> Vec<String> {
         }
     }
     remarks
+}
+
+/// Returns a remark if an Ingress evades the ranges that its class has taken from a load balancer.
+pub(super) fn evades(ingress: &Ingress, admitted: &[IpNet]) -> Option<String> {
+    if admitted.is_empty() {
+        return None;
+    }
+    if annotation(ingress, "satisfy").is_some_and(|value| value.eq_ignore_ascii_case("any")) {
+        let remark =
+            "with satisfy: any, either the load balancer's ranges or a login will be enough";
+        return Some(remark.to_owned());
+    }
+    let names = ["allowlist-source-range", "whitelist-source-range"];
+    let own =
+        names.iter().find_map(|name| kontiki_annotations::ranges(annotation(ingress, name)?))?;
+    let wider = own.iter().find(|range| !admitted.iter().any(|outer| outer.contains(*range)))?;
+    Some(format!("its range {wider} will be admitted beyond the load balancer's; narrow it"))
 }
 
 fn annotation<'a>(ingress: &'a Ingress, name: &str) -> Option<&'a str> {

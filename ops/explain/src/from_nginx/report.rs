@@ -15,9 +15,17 @@ use kontiki_api::{
 use kontiki_command::render::count;
 use kontiki_json::Value;
 
-use super::{controller::Controller, settings};
+use super::{balancers, controller::Controller, loss::Loss, lost_guards, settings};
 
 const PASSTHROUGH: &str = "nginx.ingress.kubernetes.io/ssl-passthrough";
+
+pub(super) struct Report {
+    /// The classes, with comments.
+    pub(super) text: String,
+    /// One sentence for the terminal.
+    pub(super) summary: String,
+    pub(super) losses: Vec<Loss>,
+}
 
 pub(super) fn render(
     controller: &Controller,
@@ -25,10 +33,10 @@ pub(super) fn render(
     classes: &[IngressClass],
     ingresses: &[Ingress],
     services: &[Service],
-) -> String {
-    let settings::Translation { defaults, mut remarks } = settings::translate(controller, config);
-    let own_services = services.iter().filter(|service| controller.is_behind(service));
-    remarks.extend(own_services.filter_map(settings::source_ranges));
+) -> Report {
+    let mut translation = settings::translate(controller, config);
+    let admitted = balancers::translate(controller, config, services, &mut translation);
+    let settings::Translation { defaults, remarks, mut losses } = translation;
     let names = class_names(controller, classes, ingresses);
     let takes_classless = controller.flag("watch-ingress-without-class").is_some();
     let is_served = |object: &&Ingress| {
@@ -40,6 +48,7 @@ pub(super) fn render(
 
     let mut lines = vec![format!("ingress-nginx {}/{}", controller.namespace, controller.name)];
     section(&mut lines, "Settings that the classes below do not cover", &remarks);
+    section(&mut lines, "Restrictions that end", &Vec::from_iter(losses.iter().map(Loss::line)));
     let mut unchanged = 0;
     for object in &served {
         let mut changes = changes(controller, object, &class, &served);
@@ -49,12 +58,25 @@ pub(super) fn render(
                 "its snippets will act, although allow-snippet-annotations is not on".to_owned(),
             );
         }
+        let service = |name: &str| {
+            let key = (object.namespace(), name);
+            services.iter().find(|service| (service.namespace(), service.name()) == key)
+        };
+        let of_services = kontiki_annotations::backend_problems(object, service);
+        changes.extend(of_services.into_iter().map(|problem| problem.message));
+        let mut lost = lost_guards::remarks(object, &served);
+        lost.extend(lost_guards::evades(object, &admitted));
+        let name = format!("ingress/{}/{}", object.namespace(), object.name());
+        losses.extend(lost.iter().map(|remark| Loss::new(&name, remark)));
+        changes.extend(lost);
         unchanged += usize::from(changes.is_empty());
         section(&mut lines, &format!("Ingress {}/{}", object.namespace(), object.name()), &changes);
     }
+    let summary =
+        format!("Understood in full: {unchanged} of {}.", count(served.len(), "Ingress object"));
     lines.extend([
         String::new(),
-        format!("Understood in full: {unchanged} of {}.", count(served.len(), "Ingress object")),
+        summary.clone(),
         "A class is served at ALL ADDRESSES OF ALL NODES. If it is internal, add the annotation"
             .to_owned(),
         "kontiki.dev/node-groups or kontiki.dev/addresses.".to_owned(),
@@ -69,7 +91,7 @@ pub(super) fn render(
             old.and_then(|old| old.metadata.annotations.as_ref()?.get_key_value(INGRESS_MARK));
         text += &manifest(name, defaults.iter().chain(is_default));
     }
-    text
+    Report { text, summary, losses }
 }
 
 fn is_break(letter: char) -> bool {
@@ -108,7 +130,6 @@ fn changes(
     problems.extend(kontiki_annotations::ambiguous_paths(object, served));
     let mut changes: Vec<String> = problems.into_iter().map(|problem| problem.message).collect();
     changes.extend(super::paths::remarks(object, served));
-    changes.extend(super::lost_guards::remarks(object, served));
     if ingress::class(object).is_none() {
         changes.push("it has no class, so it will not be served".to_owned());
     }
@@ -177,7 +198,9 @@ mod tests {
         assert_eq!(controller.flag("configmap"), Some("edge/nginx"));
         let config = [
             ("block-cidrs", "203.0.113.0/24"),
+            ("denylist-source-range", "192.0.2.1"),
             ("enable-modsecurity", "false"),
+            ("enable-owasp-modsecurity-crs", "true"),
             ("global-auth-url", "https://sso.example/auth"),
             ("limit-req-status-code", "429"),
             ("location-snippet", "more_set_headers \"A: b\";\n"),
@@ -198,18 +221,20 @@ mod tests {
             ingress("scripted", "nginx", "configuration-snippet: 'rewrite ^ /a;'"),
             ingress("foreign", "traefik", "auth-type: digest"),
         ];
-        let report = render(&controller, &config, &[], &ingresses, &[]);
+        let report = render(&controller, &config, &[], &ingresses, &[]).text;
         expect_test::expect![[r##"
             # ingress-nginx edge/nginx
             #
             # Settings that the classes below do not cover:
             #   - allow-snippet-annotations: is not on, but snippets that are understood will act
-            #   - --disable-catch-all=true: A defaultBackend OR A RULE WITHOUT A HOST WILL BE SERVED; refuse them with a ValidatingAdmissionPolicy
             #   - --tcp-services-configmap=edge/tcp: use a Service of type LoadBalancer, or a TCPRoute
-            #   - block-cidrs: ENDS, AND MAY HAVE RESTRICTED ACCESS; use denylist-source-range on the class
             #   - limit-req-status-code: has no effect here
             #   - use-gzip: has no effect here
             #   - use-http2: HTTP/2 is always offered
+            #
+            # Restrictions that end:
+            #   - disable-catch-all: a defaultBackend or a rule without a host will be served; refuse them with a ValidatingAdmissionPolicy
+            #   - enable-owasp-modsecurity-crs: there is no application firewall
             #
             # Ingress shop/scripted:
             #   - annotation nginx.ingress.kubernetes.io/configuration-snippet: the directive "rewrite" is not supported here, so all requests get 503
@@ -225,10 +250,10 @@ mod tests {
               name: "nginx"
               annotations:
                 kontiki.dev/auth-url: "https://sso.example/auth"
+                kontiki.dev/denylist-source-range: "203.0.113.0/24,192.0.2.1"
                 kontiki.dev/hsts: "true"
                 kontiki.dev/location-snippet: "more_set_headers \"A: b\";\n"
                 kontiki.dev/proxy-body-size: "1m"
-                kontiki.dev/proxy-request-buffering: "on"
                 kontiki.dev/whitelist-source-range: "10.0.0.0/8"
             spec: {controller: kontiki.dev/ingress}
         "##]].assert_eq(&report);
@@ -236,31 +261,71 @@ mod tests {
         assert!(ingress::is_ours(&class));
     }
 
-    #[test]
-    fn source_ranges_and_external_names_of_services_are_named() {
+    /// The report for one Ingress with these annotations, and one Service that is its backend.
+    fn report(config: &[(&str, &str)], annotations: &str, metadata: &str, spec: &str) -> Report {
         let workload = yaml(
             "{metadata: {namespace: edge}, spec: {template: {metadata: {labels: {app: nginx}}, \
              spec: {containers: [{args: [/nginx-ingress-controller]}]}}}}",
         );
-        let controller = Controller::read(&workload).unwrap();
-        let object = yaml(
-            "{metadata: {namespace: shop, name: web}, \
-             spec: {ingressClassName: nginx, defaultBackend: {service: {name: web}}}}",
-        );
-        let ingresses = [Ingress::read(&object).unwrap()];
-        let report = |metadata: &str, spec: &str| {
-            let service = format!("{{metadata: {{name: web, {metadata}}}, spec: {{{spec}}}}}");
-            let services = [Service::read(&yaml(&service)).unwrap()];
-            render(&controller, &BTreeMap::new(), &[], &ingresses, &services)
+        let object = yaml(&format!(
+            "{{metadata: {{namespace: shop, name: web, annotations: {{{annotations}}}}}, \
+             spec: {{ingressClassName: nginx, defaultBackend: {{service: {{name: web}}}}}}}}"
+        ));
+        let service = format!("{{metadata: {{name: web, {metadata}}}, spec: {{{spec}}}}}");
+        let config = config.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        render(
+            &Controller::read(&workload).unwrap(),
+            &config.collect(),
+            &[],
+            &[Ingress::read(&object).unwrap()],
+            &[Service::read(&yaml(&service)).unwrap()],
+        )
+    }
+
+    #[test]
+    fn restrictions_of_the_load_balancer_are_carried_over_or_need_consent() {
+        const EDGE: &str = "namespace: edge";
+        const OPEN: &str = "type: LoadBalancer, selector: {app: nginx}";
+        let guarded = &*format!("{OPEN}, loadBalancerSourceRanges: [10.0.0.0/8]");
+        let with = |annotation: &str| {
+            format!("{EDGE}, annotations: {{service.beta.kubernetes.io/{annotation}}}")
         };
-        let guarded = "selector: {app: nginx}, loadBalancerSourceRanges: [10.0.0.0/8]";
-        let annotated = "namespace: edge, \
-            annotations: {service.beta.kubernetes.io/load-balancer-source-ranges: 10.0.0.0/8}";
-        assert!(report("namespace: edge", guarded).contains("admit only 10.0.0.0/8"));
-        assert!(report(annotated, "selector: {app: nginx}").contains("admit only 10.0.0.0/8"));
-        assert!(!report(annotated, "selector: {app: other}").contains("admit only"));
-        assert!(!report("namespace: shop", guarded).contains("admit only"));
-        assert!(report("namespace: shop", "type: ExternalName").contains("in full: 0 of 1"));
-        assert!(report("namespace: blog", "type: ExternalName").contains("in full: 1 of 1"));
+        let own = |annotation: &str| format!("nginx.ingress.kubernetes.io/{annotation}");
+        let listed = [("whitelist-source-range", "10.1.0.0/16,192.0.2.0/24")];
+        let forwarded = [("use-forwarded-headers", "true")];
+        for (report, expected) in [
+            (report(&[], "", EDGE, OPEN), ""),
+            (report(&[], "", EDGE, guarded), "10.0.0.0/8"),
+            (report(&[], "", "namespace: shop", guarded), ""),
+            (report(&[], "", &with("load-balancer-source-ranges: 10.0.0.0/8"), OPEN), "10.0.0.0/8"),
+            (report(&listed, "", EDGE, guarded), "10.1.0.0/16"),
+            (report(&forwarded, "", EDGE, guarded), "load-balancer-source-ranges"),
+            (
+                report(&[], "", &with("load-balancer-source-ranges: x"), OPEN),
+                "load-balancer-source-ranges",
+            ),
+            (report(&[], "", &with("aws-load-balancer-scheme: internal"), OPEN), "internal"),
+            (report(&[], "", EDGE, "selector: {app: nginx}"), "internal"),
+            (report(&[], &own("whitelist-source-range: 10.2.0.0/16"), EDGE, guarded), "10.0.0.0/8"),
+            (
+                report(&[], &own("whitelist-source-range: 0.0.0.0/0"), EDGE, guarded),
+                "10.0.0.0/8 ingress/shop/web",
+            ),
+            (report(&[], &own("satisfy: any"), EDGE, guarded), "10.0.0.0/8 ingress/shop/web"),
+        ] {
+            let class = IngressClass::read(&yaml(&report.text)).unwrap();
+            let annotations = class.metadata.annotations.unwrap();
+            let ranges = annotations.iter().filter(|(key, _)| key.ends_with("-source-range"));
+            let names = report.losses.iter().map(|loss| loss.name.as_str());
+            let seen: Vec<&str> = ranges.map(|(_, value)| value.as_str()).chain(names).collect();
+            assert_eq!(seen.join(" "), expected, "{}", report.text);
+        }
+    }
+
+    #[test]
+    fn external_names_are_named() {
+        let summary = |metadata| report(&[], "", metadata, "type: ExternalName").summary;
+        assert!(summary("namespace: shop").contains("in full: 0 of 1"));
+        assert!(summary("namespace: blog").contains("in full: 1 of 1"));
     }
 }

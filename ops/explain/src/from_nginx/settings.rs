@@ -2,24 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use kontiki_api::{Object, k8s_openapi::api::core::v1::Service};
+use super::{controller::Controller, loss::Loss};
 
-use super::controller::Controller;
-
-const UNGUARDED: &str = "ENDS, AND MAY HAVE RESTRICTED ACCESS";
+const DENY_LIST: &str = "kontiki.dev/denylist-source-range";
 
 /// The flags that no longer have an effect, each with its replacement.
 #[rustfmt::skip]
 const FLAGS: &[(&str, &str)] = &[
-    ("annotations-prefix", "ANNOTATIONS WITH ANOTHER PREFIX ARE IGNORED, GUARDS TOO; use kontiki.dev/"),
     ("default-backend-service", "create an Ingress with only a defaultBackend"),
     ("default-ssl-certificate", "create an Ingress with a rule and a tls entry that both name no host"),
-    ("disable-catch-all", "A defaultBackend OR A RULE WITHOUT A HOST WILL BE SERVED; refuse them with a ValidatingAdmissionPolicy"),
     ("tcp-services-configmap", "use a Service of type LoadBalancer, or a TCPRoute"),
     ("udp-services-configmap", "use a Service of type LoadBalancer, or a UDPRoute"),
     ("watch-ingress-without-class", "give each Ingress an ingressClassName"),
-    ("watch-namespace", "THE CLASS WILL BE SERVED FOR ALL NAMESPACES"),
-    ("watch-namespace-selector", "THE CLASS WILL BE SERVED FOR ALL NAMESPACES"),
+];
+
+/// The flags that restrict, each with what happens without it.
+#[rustfmt::skip]
+const RESTRICTING_FLAGS: &[(&str, &str)] = &[
+    ("annotations-prefix", "annotations with this prefix will be ignored, guards too; use kontiki.dev/"),
+    ("disable-catch-all", "a defaultBackend or a rule without a host will be served; refuse them with a ValidatingAdmissionPolicy"),
+    ("watch-namespace", "the class will be served for all namespaces"),
+    ("watch-namespace-selector", "the class will be served for all namespaces"),
 ];
 
 /// The settings that are on by default in ingress-nginx and that a class cannot turn off.
@@ -43,14 +46,13 @@ pub(super) struct Translation {
     pub(super) defaults: BTreeMap<String, String>,
     /// Remarks about the settings that the annotations do not cover.
     pub(super) remarks: Vec<String>,
+    pub(super) losses: Vec<Loss>,
 }
 
 pub(super) fn translate(controller: &Controller, config: &BTreeMap<String, String>) -> Translation {
     let mut translation = Translation::default();
     // These settings are on by default in ingress-nginx, but not in the built-in proxy.
-    for (name, value) in
-        [("hsts", "true"), ("proxy-body-size", "1m"), ("proxy-request-buffering", "on")]
-    {
+    for (name, value) in [("hsts", "true"), ("proxy-body-size", "1m")] {
         translation.defaults.insert(format!("kontiki.dev/{name}"), value.to_owned());
     }
     if !allows_snippets(config) {
@@ -59,17 +61,27 @@ pub(super) fn translate(controller: &Controller, config: &BTreeMap<String, Strin
         translation.remarks.push(remark.to_owned());
     }
     for (name, remedy) in FLAGS {
-        if let Some(value) =
-            controller.flag(name).filter(|value| *value != "nginx.ingress.kubernetes.io")
-        {
+        if let Some(value) = controller.flag(name) {
             translation.remarks.push(format!("--{name}={value}: {remedy}"));
+        }
+    }
+    for (name, consequence) in RESTRICTING_FLAGS {
+        if controller.flag(name).is_some_and(|value| value != "nginx.ingress.kubernetes.io") {
+            translation.losses.push(Loss::new(*name, *consequence));
         }
     }
     for (key, value) in config.iter().filter(|(_, value)| !value.is_empty()) {
         let name =
             key.strip_prefix("global-").filter(|name| name.starts_with("auth-")).unwrap_or(key);
-        if kontiki_annotations::is_default(name) {
+        if matches!(name, "block-cidrs" | "denylist-source-range") {
+            let denied = translation.defaults.entry(DENY_LIST.to_owned()).or_default();
+            let entries = [denied.as_str(), value].into_iter().flat_map(|list| list.split(','));
+            let entries = entries.map(str::trim).filter(|entry| !entry.is_empty());
+            *denied = Vec::from_iter(entries).join(",");
+        } else if kontiki_annotations::is_default(name) {
             translation.defaults.insert(format!("kontiki.dev/{name}"), value.clone());
+        } else if let Some(consequence) = restriction(key, value) {
+            translation.losses.push(Loss::new(key, consequence));
         } else if value != "false" || ON_BY_DEFAULT.contains(&name) {
             translation.remarks.push(format!("{key}: {}", remedy(key)));
         }
@@ -83,34 +95,24 @@ pub(super) fn allows_snippets(config: &BTreeMap<String, String>) -> bool {
     matches!(value, Some("1" | "t" | "T" | "true" | "True" | "TRUE"))
 }
 
-/// Returns a remark if an ingress-nginx Service sets `loadBalancerSourceRanges`.
-pub(super) fn source_ranges(service: &Service) -> Option<String> {
-    const ANNOTATION: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
-    let listed = service.spec.as_ref()?.load_balancer_source_ranges.as_deref().unwrap_or_default();
-    let ranges = if listed.is_empty() {
-        service.metadata.annotations.as_ref()?.get(ANNOTATION)?.clone()
-    } else {
-        listed.join(",")
-    };
-    Some(format!(
-        "loadBalancerSourceRanges of Service {}/{}: {UNGUARDED}; \
-         admit only {ranges} in a firewall, or in whitelist-source-range on the class",
-        service.namespace(),
-        service.name()
-    ))
+/// Returns what happens without a setting, if it may restrict access.
+fn restriction(key: &str, value: &str) -> Option<&'static str> {
+    Some(match key {
+        _ if value == "false" => return None,
+        "bind-address" => "all addresses will serve; bind the class with kontiki.dev/addresses",
+        "block-referers" | "block-user-agents" => "these clients will be served",
+        "enable-modsecurity" | "enable-owasp-modsecurity-crs" => "there is no application firewall",
+        "plugins" => "plugins will not run, and may have restricted access",
+        "ssl-protocols" if !value.contains("TLSv1.2") => "clients may use TLS 1.2",
+        _ if key.ends_with("-snippet") => "it will not act, and may have restricted access",
+        _ => return None,
+    })
 }
 
-fn remedy(key: &str) -> String {
-    let remedy = match key {
+fn remedy(key: &str) -> &'static str {
+    match key {
         "add-headers" => "put more_set_headers into the class's location-snippet",
         "proxy-set-headers" => "put proxy_set_header into the class's location-snippet",
-        "block-cidrs" => return format!("{UNGUARDED}; use denylist-source-range on the class"),
-        "block-referers"
-        | "block-user-agents"
-        | "enable-modsecurity"
-        | "enable-owasp-modsecurity-crs"
-        | "plugins" => UNGUARDED,
-        _ if key.ends_with("-snippet") => UNGUARDED,
         "enable-real-ip" | "proxy-real-ip-cidr" | "use-forwarded-headers" => {
             "name the load balancers in --ingress-trusted-proxies"
         }
@@ -121,6 +123,5 @@ fn remedy(key: &str) -> String {
         "use-proxy-protocol" => "name the load balancers in --ingress-proxy-protocol-from",
         _ if key.starts_with("log-format") => "use --ingress-access-log-format json",
         _ => "has no effect here",
-    };
-    remedy.to_owned()
+    }
 }
