@@ -231,6 +231,9 @@ impl Containerd {
             .env("PATH", kontiki_base::programs::search_path())
             // containerd would report its own start and stop to systemd as those of this service.
             .env_remove("NOTIFY_SOCKET")
+            // Each exec and exec probe writes a file there. Otherwise that is in /tmp, which may be
+            // missing or full, or in the folder of a login, which ends with it.
+            .env("XDG_RUNTIME_DIR", "/run")
             .stdin(Stdio::null())
             .stdout(log)
             .stderr(errors)

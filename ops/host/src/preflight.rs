@@ -42,7 +42,8 @@ pub fn check(config: &Common) -> Result<()> {
     problems.extend(Kernel::read().for_images(config));
     if !Path::new(HOSTS).exists() {
         // If this fails, the next line reports the missing file.
-        let _ = kontiki_base::fs::write_atomic(Path::new(HOSTS), LOCAL_HOSTS, 0o644);
+        let _ = std::fs::create_dir_all("/etc")
+            .and_then(|()| kontiki_base::fs::write_atomic(Path::new(HOSTS), LOCAL_HOSTS, 0o644));
     }
     problems.extend(hosts_file());
     decide(&problems, &config.data_dir)

@@ -52,7 +52,10 @@ impl<'a> Machine<'a> {
         host.run(&["mkdir", "-p", &target("/var/lib/kontiki")])?;
         let data = "/var/lib/kontiki";
         host.run(&["mount", "--bind", data, &target(data)])?;
-        Ok(Machine { host, root })
+        let machine = Machine { host, root };
+        // This file normally comes from Debian's installer, and no package contains it.
+        machine.shell("echo 127.0.0.1 localhost > /etc/hosts")?;
+        Ok(machine)
     }
 
     pub(crate) fn command(&self, words: &[&str]) -> Command {

@@ -25,6 +25,23 @@ fn exec_start(unit: &str) -> Vec<&str> {
     line.expect("the unit has ExecStart").split_whitespace().collect()
 }
 
+/// A pod that needs the rules of a policy and an exec to become ready.
+const PROBED_POD: &str = "
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: closed}
+spec: {podSelector: {}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: web}
+spec:
+  containers:
+  - name: web
+    image: kontiki.dev/demo-web:v1
+    readinessProbe: {exec: {command: [/demo-web, env]}, periodSeconds: 1, timeoutSeconds: 10}
+";
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_installed_package_runs_a_cluster_and_is_purged() {
     let package = package().unwrap();
@@ -37,7 +54,7 @@ async fn an_installed_package_runs_a_cluster_and_is_purged() {
     machine.run(&[&install[..], &["/var/lib/kontiki/kontiki.deb"]].concat()).unwrap();
 
     machine.write_lab_settings().unwrap();
-    machine.shell("rm -f /etc/hosts /etc/protocols").unwrap();
+    machine.shell("rm -f /etc/hosts /etc/protocols; mv /tmp /tmp.away").unwrap();
     let unit = machine.run(&["cat", "/usr/lib/systemd/system/kontiki.service"]).unwrap();
     let server = machine.host.spawn("kontiki", &mut machine.command(&exec_start(&unit))).unwrap();
 
@@ -47,6 +64,10 @@ async fn an_installed_package_runs_a_cluster_and_is_purged() {
     machine.run(&["sh", "-c", &apply]).unwrap();
     let stored = machine.run(&["kontiki", "get", "configmap", "greeting", "-o", "yaml"]).unwrap();
     assert!(stored.contains("text: hello"), "{stored}");
+    machine.wait_for(&["kontiki", "get", "serviceaccounts"], "default");
+    machine.shell(&format!("echo '{PROBED_POD}' | kontiki apply -f -")).unwrap();
+    machine.wait_for(&["kontiki", "get", "pod", "web"], " 1/1 ");
+    machine.shell("mv /tmp.away /tmp").unwrap();
 
     assert!(server.stop(Duration::from_secs(30)).await.success());
     machine.run(&["apt-get", "remove", "--yes", "kontiki"]).unwrap();
