@@ -4,6 +4,7 @@
 //! data       the volume's blocks
 //! metadata   DRBD's identifiers of histories, its activity log and its bitmap
 //! probe      one block, for tests of the disk
+//! mark       a number that rises while the copy is used, and shows whether the disk was set back
 //! ```
 //!
 //! The file `NAME.pair` beside the folder names the pair of nodes that the copy has last joined. It
@@ -167,6 +168,22 @@ impl Files {
         written.map_err(cannot(format!("write {}", file.display())))
     }
 
+    /// Returns the mark, which is 0 if the copy has none.
+    pub fn mark(&self) -> Result<u64, Error> {
+        let file = self.0.join("mark");
+        let read = match fs::read_to_string(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            read => read.map(|text| text.parse().unwrap_or(0)),
+        };
+        read.map_err(cannot(format!("read {}", file.display())))
+    }
+
+    pub fn set_mark(&self, mark: u64) -> Result<(), Error> {
+        let file = self.0.join("mark");
+        let written = kontiki_base::fs::write_atomic(&file, mark.to_string(), 0o600);
+        written.map_err(cannot(format!("write {}", file.display())))
+    }
+
     pub fn forget_pair(&self) -> Result<(), Error> {
         let file = self.pair_file();
         match fs::remove_file(&file) {
@@ -294,6 +311,9 @@ mod tests {
         fs::create_dir(&files.0).unwrap();
         fs::write(files.data(), "rows").unwrap();
         files.ensure(MIB, History::Unknown, no_room).unwrap();
+        assert_eq!(files.mark().unwrap(), 0);
+        files.set_mark(7).unwrap();
+        assert_eq!(files.mark().unwrap(), 7);
         assert_eq!(fs::read_to_string(files.data()).unwrap(), "rows");
         files.remove().unwrap();
         files.remove().unwrap();

@@ -69,6 +69,11 @@ pub enum Error {
          newest copy with `kontiki volume promote`"
     )]
     FormerPair,
+    #[error(
+        "the disk of this node was set back, so its copy lacks writes and waits for the other one; \
+         to go on with the older data, run `kontiki volume promote --force` for this node"
+    )]
+    SetBack,
     #[error("the volume grows once both copies are current and have room; see `kontiki why`")]
     CopiesNotGrown,
     #[error("node {node:?} has the other copy, but {problem}")]

@@ -63,6 +63,9 @@ pub struct Device {
     pub access: Access,
     /// The [pair](crate::Record::pair) that the copy has last joined.
     pub pair: u64,
+    /// Whether the disk has an older [mark](crate::StoredRecord::marks) than the record. DRBD cannot
+    /// see this, because its identifiers stay the same while the copies are connected.
+    pub is_set_back: bool,
 }
 
 impl Device {

@@ -27,6 +27,9 @@ pub enum Action {
     Remove,
     /// Notes on the disk that the copy belongs to this pair.
     Join { pair: u64 },
+    /// Gives up the history of a disk that was set back, so that all blocks are copied to it. DRBD
+    /// would copy only those that were written since the copies parted.
+    Forget,
     /// Lets pods use the device.
     Open,
     /// Lets no further pod use the device, and sends SIGKILL to every process that does.
@@ -66,7 +69,7 @@ pub enum Answer {
 
 /// Decides whether the copy `side` may go on without its peer.
 pub fn answer_handler(record: &Record, side: Side, device: &Device) -> Answer {
-    if !record.is_writer(side) {
+    if !record.is_writer(side) || device.is_set_back {
         return Answer::Refuse;
     }
     // A stalled writer could complete nothing, and would only keep the standby from taking over.
@@ -79,7 +82,8 @@ pub fn answer_handler(record: &Record, side: Side, device: &Device) -> Answer {
 /// Returns the next step of the node that has the copy `side`, if there is anything to do.
 pub fn next_step(record: &Record, side: Side, device: &Device) -> Option<Step> {
     // DRBD never makes the writer's copy inconsistent, so somebody has replaced its files.
-    let has_lost_data = record.is_writer(side) && device.disk == Disk::Behind;
+    let is_replaced = device.disk == Disk::Behind;
+    let has_lost_data = record.is_writer(side) && (is_replaced || device.is_set_back);
     if device.is_stalled || has_lost_data {
         return step_without_disk(record, side, device);
     }
@@ -88,6 +92,9 @@ pub fn next_step(record: &Record, side: Side, device: &Device) -> Option<Step> {
     }
     if device.hold.is_some() {
         return None;
+    }
+    if device.is_set_back {
+        return forget(record, side);
     }
     if device.disk == Disk::Detached {
         return Some(Step::act(Action::Attach));
@@ -104,6 +111,13 @@ pub fn next_step(record: &Record, side: Side, device: &Device) -> Option<Step> {
         return step.or_else(|| join(record, device));
     }
     step.or_else(|| confirm(record, side, device)).or_else(|| connect(record, side, device))
+}
+
+/// A standby that is set back keeps its history until the writer has gone on without it. Before
+/// that, an administrator may have to choose it.
+fn forget(record: &Record, side: Side) -> Option<Step> {
+    let is_given_up = record.is_standby(side) && record.standby != Standby::Ready;
+    is_given_up.then_some(Step::write(record.with_standby(Standby::NotReady)).then(Action::Forget))
 }
 
 /// A copy leaves its former peer before it meets a new one. After a restore it joins no other pair,
@@ -161,7 +175,8 @@ fn follow_takeover(record: &Record, side: Side, device: &Device) -> Option<Step>
 /// Makes the standby ready, and finds the writer after a restore. Both copies must see the
 /// connection, because a kernel believes in it for seconds after its peer has left.
 fn confirm(record: &Record, side: Side, device: &Device) -> Option<Step> {
-    let is_due = record.standby != Standby::Ready && device.pair == record.pair;
+    let is_due =
+        record.standby != Standby::Ready && device.pair == record.pair && !device.is_set_back;
     let peer = device.peer_in_sync().filter(|_| is_due)?;
     let is_writer = if record.is_restored {
         device.is_primary || (record.writer == side && !peer.is_primary)

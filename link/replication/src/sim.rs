@@ -35,6 +35,7 @@ enum Bug {
     PassesDiskErrors,
     TakesOverWhileConnected,
     ThawsLivingPod,
+    TrustsOlderDisk,
     TrustsRestoredRecord,
     WritesAnyVersion,
 }
@@ -80,6 +81,8 @@ fn bugs() -> Vec<(Bug, Vec<Fault>)> {
         (Bug::PassesDiskErrors, vec![FullDisk(Second)]),
         (Bug::TakesOverWhileConnected, vec![Link, AgentPaused(Second), takeover]),
         (Bug::ThawsLivingPod, vec![Link, takeover]),
+        (Bug::TrustsOlderDisk, vec![Fault::Snapshot(First), Fault::SetBack(First), Link]),
+        (Bug::TrustsOlderDisk, vec![Fault::SetBack(First), Fault::SetBack(Second), takeover]),
         (Bug::TrustsRestoredRecord, vec![Link, Restore]),
         (Bug::WritesAnyVersion, vec![Link, takeover]),
     ]
@@ -174,6 +177,25 @@ fn writer_whose_metadata_is_new_gives_the_volume_away() {
     assert_eq!(kernel.disk, Disk::Behind);
     let step = crate::next_step(&world.store.record, Side::First, &world.observe(Side::First));
     assert_eq!(step.unwrap().write.unwrap().request, Some(Request::Takeover));
+}
+
+#[test]
+fn copy_that_boots_from_an_older_disk_gets_the_newer_data() {
+    for side in [Side::First, Side::Second] {
+        for other_is_off_for in [0, 60 * SECOND] {
+            let mut world = World::new(0, None);
+            world.run_calmly(5 * SECOND).unwrap();
+            world.inject(Fault::Snapshot(side), 0);
+            world.run_calmly(5 * SECOND).unwrap();
+            world.inject(Fault::SetBack(side), SECOND);
+            if other_is_off_for > 0 {
+                world.inject(Fault::PowerCut(side.other()), other_is_off_for);
+            }
+            world.heal().unwrap();
+            let Record { writer, standby, .. } = world.store.record;
+            assert_eq!((writer, standby), (side.other(), Standby::Ready), "{side:?}");
+        }
+    }
 }
 
 #[test]

@@ -36,6 +36,17 @@ pub struct StoredRecord {
     /// the restore of a backup from before the volume grew.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grown_to: Option<u64>,
+    /// For each copy, a number that its node raises while the copy is used: first on its disk, and
+    /// then here. So a disk with a lower one was set back, as to a virtual machine's snapshot.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub marks: [u64; 2],
+    /// The copies whose nodes have found that.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub set_back: [bool; 2],
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +89,8 @@ impl StoredRecord {
             compared_at: None,
             settings: Settings::default(),
             grown_to: None,
+            marks: [0; 2],
+            set_back: [false; 2],
         }
     }
 
@@ -90,17 +103,41 @@ impl StoredRecord {
     pub fn checked(self, generation: u64, uid: &str) -> StoredRecord {
         let is_current =
             self.generation == generation && self.uid.as_deref().is_none_or(|own| own == uid);
-        let record = if is_current { self.record } else { self.record.restored() };
-        StoredRecord { generation, uid: Some(uid.to_owned()), ..self.with_record(record) }
+        let stored = if is_current {
+            self
+        } else {
+            // The disks may have been restored as well.
+            let record = self.record.restored();
+            StoredRecord { marks: [0; 2], set_back: [false; 2], ..self.with_record(record) }
+        };
+        StoredRecord { generation, uid: Some(uid.to_owned()), ..stored }
     }
 
     /// Replaces the arbiter's part. A report is dropped if it is no longer about the standby.
-    pub fn with_record(self, record: Record) -> StoredRecord {
+    pub fn with_record(mut self, record: Record) -> StoredRecord {
+        if record.pair != self.record.pair {
+            let standby = record.writer.other() as usize;
+            self.marks[standby] = 0;
+            self.set_back[standby] = false;
+        }
         let is_same_standby =
             record.pair == self.record.pair && record.is_writer(self.record.writer);
         let catch_up =
             self.catch_up.filter(|_| is_same_standby && record.standby != Standby::Ready);
         StoredRecord { record, catch_up, ..self }
+    }
+
+    /// Makes a copy that was set back the writer. The other one then counts as set back, because
+    /// DRBD does not know in which blocks it is newer.
+    pub fn with_older_writer(self, writer: Side) -> StoredRecord {
+        /// More than any disk can be ahead of the record.
+        const LEAP: u64 = 1 << 32;
+        let record =
+            Record { writer, is_restored: false, ..self.record.with_standby(Standby::NotReady) };
+        let mut stored = StoredRecord { set_back: [false; 2], ..self.with_record(record) };
+        stored.marks[writer as usize] = 0;
+        stored.marks[writer.other() as usize] += LEAP;
+        stored
     }
 
     /// Returns the bytes that each copy needs, if the PersistentVolume has this capacity.
@@ -164,6 +201,22 @@ mod tests {
             (old.restored(), None),
         ] {
             assert_eq!(stored.clone().with_record(record).catch_up, expected, "{record:?}");
+        }
+    }
+
+    #[test]
+    fn marks_hold_only_for_their_disks() {
+        let stored: StoredRecord = serde_json::from_str(TEXT).unwrap();
+        let stored = StoredRecord { marks: [3, 4], set_back: [true, false], ..stored };
+        assert!(stored.encode_next().ends_with(r#""marks":[3,4],"setBack":[true,false]}"#));
+        let old = stored.record;
+        for (changed, marks) in [
+            (stored.clone().with_record(Record { writer: Side::First, ..old }), [3, 4]),
+            (stored.clone().with_record(Record { pair: 6, ..old }), [0, 4]),
+            (stored.clone().checked(2, "a"), [0, 0]),
+            (stored.with_older_writer(Side::First), [0, 4 + (1 << 32)]),
+        ] {
+            assert_eq!((changed.marks, changed.set_back[0]), (marks, marks[0] != 0));
         }
     }
 

@@ -10,7 +10,7 @@ use kontiki_api::{Object, replicated_volumes::RECORD, taints};
 use kontiki_client::{Client, Error, ObjectKey, Patch};
 use kontiki_command::session::ConnectionArguments;
 use kontiki_json::json;
-use kontiki_replication::{Copies, Record, Request, Risk, Standby, StoredRecord};
+use kontiki_replication::{Copies, Record, Request, Risk, Side, Standby, StoredRecord};
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::{Instant, timeout},
@@ -47,7 +47,17 @@ impl Promote {
         let name = volume.name();
         let copies = Copies::of(&volume);
         let copies = copies.with_context(|| format!("claim {key} has no replicated volume"))?;
-        if let Some(record) = promoted(&copies, node, self.force)? {
+        let stored = StoredRecord::read(&volume).expect("the record was read before");
+        if let Some(side) = Side::on_node(&volume, node)
+            && stored.set_back[side as usize]
+        {
+            ensure!(
+                self.force,
+                "the disk of {node} was set back, so its copy lacks writes. With --force, those are \
+                 lost for good, and the other copy is overwritten. To keep them, promote the other node"
+            );
+            store(client, &volume, &stored.with_older_writer(side)).await?;
+        } else if let Some(record) = promoted(&copies, node, self.force)? {
             // The leader would repeat its own request, so only a forced one can be cancelled.
             let only_cancels = node == copies.writer && copies.risk() == Some(Risk::Behind);
             let is_lost =
@@ -143,10 +153,18 @@ fn promoted(copies: &Copies<'_>, node: &str, is_forced: bool) -> Result<Option<R
 
 async fn write(client: &Client, volume: &PersistentVolume, record: Record) -> Result<(), Error> {
     let stored = StoredRecord::read(volume).expect("the record was read before");
+    store(client, volume, &stored.with_record(record)).await
+}
+
+async fn store(
+    client: &Client,
+    volume: &PersistentVolume,
+    stored: &StoredRecord,
+) -> Result<(), Error> {
     let patch = Patch::Merge(json!({"metadata": {
         "uid": volume.uid(),
         "resourceVersion": volume.metadata.resource_version,
-        "annotations": {RECORD: stored.with_record(record).encode_next()},
+        "annotations": {RECORD: stored.encode_next()},
     }}));
     client.patch::<PersistentVolume>(&ObjectKey::from_object(volume), patch).await.map(drop)
 }

@@ -8,6 +8,8 @@ use tokio::time::Instant;
 
 /// The least time between two chores. It is also the interval of reports of progress.
 const PAUSE: Duration = Duration::from_secs(5);
+/// The least time between two marks. A disk that is set back by less may go unnoticed.
+const MARK_INTERVAL: Duration = Duration::from_secs(60);
 /// The kernels wait for each other without a limit, so both try this often only if they refuse.
 const REFUSALS_MAX: u32 = 3;
 
@@ -16,6 +18,10 @@ pub(super) enum Chore {
     Report(Option<CatchUp>),
     /// Tells the standby that the writer's copy is larger than the PersistentVolume.
     ReportSize(u64),
+    /// Raises the mark on the copy's disk.
+    Mark(u64),
+    /// Writes the disk's mark to the record, and whether the disk was set back.
+    ReportMark,
     /// Gives up the standby's history. DRBD remembers only two former identifiers, so it can take
     /// a copy that has missed more changes of them for another volume's.
     ForgetHistory,
@@ -43,6 +49,10 @@ pub(super) struct Facts<'a> {
     pub device: &'a Device,
     pub status: &'a Status,
     pub sizes: Sizes,
+    /// The mark on the disk.
+    pub mark: u64,
+    /// The number of accesses that the data has completed.
+    pub accesses: u64,
     /// The time since the last comparison, or since the volume was made.
     pub uncompared_for: Duration,
 }
@@ -54,6 +64,8 @@ pub(super) struct Chores {
     last_seen: (u64, u64),
     is_comparing: bool,
     attempts: Attempts,
+    /// The number of accesses at the last mark, and the earliest time of the next.
+    marked: (u64, Instant),
     paused_until: Instant,
 }
 
@@ -74,6 +86,7 @@ impl Chores {
             last_seen: (0, 0),
             is_comparing: false,
             attempts: Attempts::default(),
+            marked: (0, now),
             paused_until: now,
         }
     }
@@ -118,6 +131,9 @@ impl Chores {
     pub(super) fn take(&mut self, facts: &Facts<'_>, now: Instant) -> Option<Chore> {
         let chore = self.choose(facts, now).filter(|_| now >= self.paused_until)?;
         self.paused_until = now + PAUSE;
+        if let Chore::Mark(_) = chore {
+            self.marked = (facts.accesses, now + MARK_INTERVAL);
+        }
         Some(chore)
     }
 
@@ -133,9 +149,16 @@ impl Chores {
         if is_writer && stored.catch_up != catch_up {
             return Some(Chore::Report(catch_up));
         }
-        if device.is_stalled || device.hold.is_some() || device.disk == Disk::Detached {
+        let side = facts.side as usize;
+        if facts.mark > stored.marks[side] || stored.set_back[side] != device.is_set_back {
+            return Some(Chore::ReportMark);
+        }
+        let is_usable = !device.is_stalled && !device.is_set_back && device.disk != Disk::Detached;
+        if !is_usable || device.hold.is_some() {
             return None;
         }
+        let (marked_accesses, next_mark_at) = self.marked;
+        let needs_mark = facts.accesses != marked_accesses && now >= next_mark_at;
         let is_calm = is_writer
             && device.is_primary
             && record.standby == Standby::Ready
@@ -152,6 +175,7 @@ impl Chores {
         let sizes = facts.sizes;
         let interval = Duration::from_secs(stored.settings.compare_every_seconds.into());
         [
+            (needs_mark, Chore::Mark(facts.mark + 1)),
             (is_calm && self.is_comparing, Chore::EndComparison),
             (is_calm && status.differing_bytes > 0, Chore::Repair),
             (sizes.files < sizes.wanted, Chore::Enlarge),
@@ -193,6 +217,8 @@ mod tests {
         device: Device,
         sizes: [u64; 3],
         uncompared_for: Duration,
+        mark: u64,
+        accesses: u64,
         now: Instant,
     }
 
@@ -210,9 +236,20 @@ mod tests {
                 hold: None,
                 access: Access::InUse,
                 pair: 0,
+                is_set_back: false,
             };
             let chores = Chores::new(now);
-            Writer { chores, stored, device, sizes: [8; 3], uncompared_for: Duration::ZERO, now }
+            let uncompared_for = Duration::ZERO;
+            Writer {
+                chores,
+                stored,
+                device,
+                sizes: [8; 3],
+                uncompared_for,
+                mark: 0,
+                accesses: 0,
+                now,
+            }
         }
 
         /// Returns the chore at the next look, at which so many KiB differ.
@@ -226,6 +263,8 @@ mod tests {
                 device: &self.device,
                 status: &status,
                 sizes: Sizes { wanted, files, device },
+                mark: self.mark,
+                accesses: self.accesses,
                 uncompared_for: self.uncompared_for,
             };
             self.chores.note(&facts, self.now);
@@ -289,6 +328,26 @@ mod tests {
             copy.chores.note_forgetting();
             assert_eq!(copy.after(5, line, 0), None);
         }
+    }
+
+    #[test]
+    fn used_copy_is_marked_once_a_minute_and_first_on_its_disk() {
+        let mut writer = Writer { accesses: 1, ..Writer::new(Standby::Ready) };
+        assert_eq!(writer.after(5, IN_SYNC, 0), Some(Chore::Mark(1)));
+        writer.mark = 1;
+        assert_eq!(writer.after(5, IN_SYNC, 0), Some(Chore::ReportMark));
+        writer.stored.marks = [1, 0];
+        writer.accesses = 2;
+        assert_eq!(writer.after(50, IN_SYNC, 0), None);
+        assert_eq!(writer.after(5, IN_SYNC, 0), Some(Chore::Mark(2)));
+        assert_eq!(writer.after(600, IN_SYNC, 0), None, "an idle copy costs no writes");
+
+        writer.accesses = 3;
+        writer.stored.marks = [5, 0];
+        writer.device.is_set_back = true;
+        assert_eq!(writer.after(5, IN_SYNC, 0), Some(Chore::ReportMark));
+        writer.stored.set_back = [true, false];
+        assert_eq!(writer.after(600, IN_SYNC, 0), None, "an older disk must not catch up by marks");
     }
 
     #[test]

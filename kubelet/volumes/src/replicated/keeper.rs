@@ -63,6 +63,8 @@ struct Keeper<'a> {
     chore_problem: Option<String>,
     /// The pair that the copy has last joined.
     pair: u64,
+    /// The mark that the copy's disk has at least.
+    mark: u64,
     /// The record as it was last read or written, and the time of the read.
     latest: Option<(Snapshot, Instant)>,
     running: Option<BoxFuture<'static, Outcome>>,
@@ -92,6 +94,7 @@ pub(super) async fn run(
         chores: Chores::new(Instant::now()),
         chore_problem: None,
         pair: 0,
+        mark: 0,
         latest: None,
         running: None,
         unevicted: BTreeSet::new(),
@@ -137,7 +140,7 @@ impl Keeper<'_> {
         let resource = self.resource.clone();
         resource.end_promotion();
         let files = self.files.clone();
-        self.pair = in_background(move || Ok(files.pair())).await?;
+        (self.pair, self.mark) = blocking(move || Ok((files.pair(), files.mark()?))).await?;
         self.minor = blocking(move || resource.minor()).await?;
         let Some(minor) = self.minor else { return Ok(()) };
         let data = self.files.data();
@@ -208,6 +211,7 @@ impl Keeper<'_> {
             {
                 Err(Error::FormerPair)
             }
+            None if device.is_set_back && self.running.is_none() => Err(Error::SetBack),
             None if is_old => self.follow_peer(&snapshot, &device).await,
             None => Ok(()),
         }
@@ -223,7 +227,10 @@ impl Keeper<'_> {
         .await?;
         let has_calls = !self.calls.is_empty();
         let access = self.gate.access();
-        let seen = Observation { status, activities, has_calls, access, pair: self.pair };
+        let known = self.latest.as_ref().map(|(known, _)| known.stored.marks[known.side as usize]);
+        let is_set_back = known.is_some_and(|mark| self.mark < mark);
+        let seen =
+            Observation { status, activities, has_calls, access, pair: self.pair, is_set_back };
         let device = self.observer.device(&seen, Instant::now());
         self.repairs.run(&self.resource, &seen, &device, self.running.is_some()).await?;
         Ok((device, seen))

@@ -24,6 +24,7 @@ pub(super) struct Observation {
     pub has_calls: bool,
     pub access: Access,
     pub pair: u64,
+    pub is_set_back: bool,
 }
 
 pub(super) struct Observer {
@@ -100,6 +101,7 @@ impl Observer {
             hold,
             access: seen.access,
             pair: seen.pair,
+            is_set_back: seen.is_set_back,
         }
     }
 
@@ -126,7 +128,9 @@ mod tests {
     fn after(seconds: u64, line: &str, activity: Activity, has_calls: bool) -> Device {
         let status = Status::parse(&format!("0: cs:{line}"), 0).unwrap();
         let activities = [Activity::default(), activity];
-        let seen = Observation { status, activities, has_calls, access: Access::InUse, pair: 0 };
+        let access = Access::InUse;
+        let seen =
+            Observation { status, activities, has_calls, access, pair: 0, is_set_back: false };
         let start = Instant::now();
         let mut observer = Observer::new(start);
         observer.device(&seen, start);

@@ -8,7 +8,7 @@ use super::{
     processes::Role,
     world::{SIDES, Violation, World},
 };
-use crate::{Record, Request, Side};
+use crate::{Record, Request, Side, Standby};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -40,6 +40,10 @@ pub(super) enum Fault {
     /// The leader puts the standby on the third machine.
     NewStandby,
     Restore,
+    /// The machine's disk is saved while it runs.
+    Snapshot(Side),
+    /// The machine boots from that, unless it has the only copy of a write.
+    SetBack(Side),
 }
 
 fn all() -> Vec<Fault> {
@@ -148,6 +152,22 @@ impl World {
             Fault::Withdrawn => self.store.put(Record { request: None, ..self.store.record }),
             Fault::NewStandby => self.replace_standby(),
             Fault::Restore => self.restore(),
+            Fault::Snapshot(side) => {
+                let node = self.node(side);
+                node.snapshot = node.kernel.image.clone();
+            }
+            Fault::SetBack(side) => self.set_back(side, lasts),
+        }
+    }
+
+    fn set_back(&mut self, side: Side, lasts: Ticks) {
+        let record = self.store.record;
+        let is_spare = record.is_standby(side) || record.standby == Standby::Ready;
+        if is_spare && !self.node(side.other()).is_set_back {
+            let node = self.node(side);
+            node.kernel.image = node.snapshot.clone();
+            node.is_set_back = true;
+            self.inject(Fault::PowerCut(side), lasts);
         }
     }
 

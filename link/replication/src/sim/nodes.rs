@@ -29,6 +29,9 @@ pub(super) struct Pod {
 pub(super) struct Node {
     pub(super) kernel: Kernel,
     pub(super) pair: u64,
+    /// An earlier state of the disk, and whether the disk has been set back to one.
+    pub(super) snapshot: Image,
+    pub(super) is_set_back: bool,
     pub(super) is_open: bool,
     pub(super) pod: Option<Pod>,
     pub(super) pod_starts_at: Ticks,
@@ -52,6 +55,8 @@ impl Node {
         Node {
             kernel,
             pair: 0,
+            snapshot: Image::default(),
+            is_set_back: false,
             is_open: false,
             pod: None,
             pod_starts_at: 0,
@@ -96,6 +101,7 @@ impl World {
                 (false, None) => Access::Closed,
             },
             pair: node.pair,
+            is_set_back: node.is_set_back && self.bug != Some(Bug::TrustsOlderDisk),
         }
     }
 
@@ -122,6 +128,10 @@ impl World {
                 kernel.link = node.pair;
             }
             Action::Join { pair } => node.pair = pair,
+            Action::Forget => {
+                *kernel = Kernel::boot(Image { is_inconsistent: true, ..Image::default() });
+                node.is_set_back = false;
+            }
             Action::Remove => *kernel = Kernel::boot(kernel.image.clone()),
             Action::Disconnect => kernel.disconnect(),
             Action::Promote => self.promote(side),

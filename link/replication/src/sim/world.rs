@@ -107,7 +107,7 @@ impl World {
     }
 
     /// Waits until the faults have ended, and the pod writes to two equal copies. Only a restore
-    /// may leave a decision to an administrator, and then one copy must have every write.
+    /// or a writer that was set back may leave a decision to an administrator, and then one copy must have every write.
     pub(super) fn heal(&mut self) -> Result<(), Violation> {
         self.lateness = 0.0;
         let began = self.now;
@@ -123,11 +123,15 @@ impl World {
             }
         }
         let record = &self.store.record;
+        let [first, second] = self.nodes.each_ref().map(|node| node.kernel.image.contents);
+        // The writer's last write may have given the standby up just before the disk was set back.
+        if self.nodes[record.writer as usize].is_set_back && record.standby != Standby::Ready {
+            return self.history.check(first).or(self.history.check(second));
+        }
         let has_other_pair = self.nodes.iter().any(|node| node.pair != record.pair);
         if !record.is_restored || !(self.has_conflict || has_other_pair) {
             return Err(Violation::NotHealed);
         }
-        let [first, second] = self.nodes.each_ref().map(|node| node.kernel.image.contents);
         let third = self.machines.spare_image(record).contents;
         self.history.check(first).or(self.history.check(second)).or(self.history.check(third))
     }
@@ -156,7 +160,10 @@ impl World {
     /// Fails unless each copy that the record lets a pod use is whole, with every acknowledged write.
     fn check_record(&self) -> Result<(), Violation> {
         let record = &self.store.record;
-        let is_usable = |side: &Side| record.is_writer(*side) || record.standby == Standby::Ready;
+        let is_usable = |side: &Side| {
+            (record.is_writer(*side) || record.standby == Standby::Ready)
+                && !self.nodes[*side as usize].is_set_back
+        };
         let is_current = |side: Side| {
             let image = &self.nodes[side as usize].kernel.image;
             !image.is_inconsistent && self.history.check(image.contents).is_ok()

@@ -42,13 +42,16 @@ impl Keeper<'_> {
         if self.backoff.failures() == 0 {
             tracing::info!(volume = self.name, "{action:?}");
         }
+        if action == Action::Forget {
+            return self.start_over(snapshot).await;
+        }
         let resource = self.resource.clone();
         let Some(minor) = self.minor.filter(|_| action != Action::Attach) else {
             self.start_attaching(snapshot.size()?);
             return Ok(());
         };
         match action {
-            Action::Attach => {}
+            Action::Attach | Action::Forget => {}
             Action::Join { pair } => {
                 let joining = on_files(self.folder(), move |files| files.set_pair(pair));
                 self.running = Some(Box::pin(async move {

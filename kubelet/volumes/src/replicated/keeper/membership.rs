@@ -52,6 +52,8 @@ impl Keeper<'_> {
             self.paused_until = Instant::now() + IMAGE_INTERVAL;
             return Ok(());
         }
+        // The files may be new, or those of an earlier copy.
+        self.mark = on_files(self.folder(), Files::mark).await?;
         let mut stored = snapshot.stored.clone();
         let port = link::choose_port(self.manager, self.store, &self.name)?;
         stored.ports[snapshot.side as usize] = Some(port);
@@ -62,6 +64,21 @@ impl Keeper<'_> {
     pub(super) async fn forget_history(&mut self) -> Result<(), Error> {
         self.remove_device().await?;
         on_files(self.folder(), Files::forget_history).await
+    }
+
+    /// Does the same for a disk that was set back. It gets the record's mark only afterwards, so that
+    /// an interrupted call is repeated.
+    pub(super) async fn start_over(&mut self, snapshot: &Snapshot) -> Result<(), Error> {
+        let size = snapshot.size()?;
+        let mark = snapshot.stored.marks[snapshot.side as usize];
+        self.forget_history().await?;
+        on_files(self.folder(), move |files| {
+            files.ensure(size, History::Unknown, space::check)?;
+            files.set_mark(mark)
+        })
+        .await?;
+        self.mark = mark;
+        Ok(())
     }
 
     /// Makes the image of a former local volume this node's copy. Returns `false` while pods of the
@@ -131,6 +148,7 @@ impl Keeper<'_> {
         if let Some(volume) = volume.filter(is_needless) {
             self.remove_device().await?;
             on_files(self.folder(), Files::remove).await?;
+            self.mark = 0;
             self.drop_finalizer(&volume, &finalizer).await?;
         }
         Ok(())

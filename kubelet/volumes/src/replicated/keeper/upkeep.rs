@@ -48,6 +48,8 @@ impl Keeper<'_> {
             device,
             status: &seen.status,
             sizes,
+            mark: self.mark,
+            accesses: seen.activities[0].completed,
             // A time in the future, from a wrong clock, must not end the comparisons.
             uncompared_for: Duration::from_secs(age.unsigned_abs()),
         };
@@ -77,6 +79,20 @@ impl Keeper<'_> {
             (Chore::ReportSize(bytes), _) => {
                 let stored = StoredRecord { grown_to: Some(bytes), ..snapshot.stored.clone() };
                 self.store_record(&snapshot, stored).await?;
+            }
+            (Chore::Mark(mark), _) => {
+                self.start_chore(chore, on_files(self.folder(), move |files| files.set_mark(mark)));
+            }
+            (Chore::ReportMark, _) => {
+                let mut stored = snapshot.stored.clone();
+                let side = snapshot.side as usize;
+                stored.marks[side] = stored.marks[side].max(self.mark);
+                stored.set_back[side] = device.is_set_back;
+                self.store_record(&snapshot, stored).await?;
+                if device.is_set_back {
+                    let node = &self.manager.node.name;
+                    self.warn("CopySetBack", &format!("On {node}: {}", Error::SetBack));
+                }
             }
             (Chore::ForgetHistory, _) => {
                 // The write shows that the record still lets nobody count on this copy.
@@ -119,11 +135,14 @@ impl Keeper<'_> {
 
     pub(super) fn end_chore(&mut self, chore: Chore, outcome: Result<(), Error>) {
         let problem = match outcome {
-            Ok(()) if chore == Chore::Compare => {
-                self.chores.note_comparison();
+            Ok(()) => {
+                match chore {
+                    Chore::Compare => self.chores.note_comparison(),
+                    Chore::Mark(mark) => self.mark = mark,
+                    _ => {}
+                }
                 None
             }
-            Ok(()) => None,
             // The steps report a server that does not answer, and a conflict only delays a report.
             Err(Error::Api(_) | Error::NoAnswer) => return,
             Err(error) => Some(error_chain(&error)),
