@@ -52,15 +52,15 @@ pub async fn create(
         let name = uuid::Uuid::new_v4().to_string();
         meta::metadata_mut(&mut object).insert("name", name.into());
     }
-    let managed = mutate(state, writer, resource, &mut object).await?;
+    mutate(state, writer, resource, &mut object).await?;
     let generate = meta::text(&object, "generateName").to_owned();
     if !meta::name(&object).is_empty() || generate.is_empty() {
-        return create_named(state, writer, resource, object, managed).await;
+        return create_named(state, writer, resource, object).await;
     }
     for _ in 0..NAMES_MAX {
         let name = names::generate(&generate, |bound| rand::random_range(0..bound));
         meta::metadata_mut(&mut object).insert("name", name.into());
-        match create_named(state, writer, resource, object.clone(), managed.clone()).await {
+        match create_named(state, writer, resource, object.clone()).await {
             Err(status) if status.reason == "AlreadyExists" => {}
             other => return other,
         }
@@ -80,18 +80,17 @@ fn check_definition(state: &ServerState, resource: &Resource, name: &str) -> Res
     Ok(())
 }
 
-/// Defaults and mutating admission, which may change the name, but not the namespace. Returns the
-/// object's `managedFields`.
+/// Defaults and mutating admission, which may change the name, but not the namespace.
 async fn mutate(
     state: &ServerState,
     writer: &Writer,
     resource: &Resource,
     object: &mut Value,
-) -> Result<Option<Value>, Status> {
+) -> Result<(), Status> {
     let (namespace, name) = (meta::namespace(object).to_owned(), meta::name(object).to_owned());
     resource.strategy.set_defaults(object);
     metadata::dedup_owner_references_and_warn(object, &writer.annotations, false);
-    let managed = field_manager::track_create(writer, resource, object);
+    let tracked = field_manager::track_update(writer, resource, "", None, object);
     let mut attributes = Attributes {
         operation: Operation::Create,
         resource,
@@ -107,10 +106,12 @@ async fn mutate(
         provided.map_err(|status| attributes.forbidden(&status.message))?;
     }
     state.admission.mutate(state.reader(), &mut attributes).await?;
+    let managed = field_manager::admitted(writer, object, tracked);
+    meta::set(object, "managedFields", managed);
     metadata::match_namespace(object, &namespace)?;
     metadata::dedup_owner_references_and_warn(object, &writer.annotations, true);
     resource.strategy.set_defaults(object);
-    Ok(managed)
+    Ok(())
 }
 
 /// Creates a missing namespace. The future is boxed because the call is recursive.
@@ -137,7 +138,6 @@ async fn create_named(
     writer: &Writer,
     resource: &Resource,
     mut object: Value,
-    managed: Option<Value>,
 ) -> Result<StoredObject, Status> {
     let (namespace, name) = (meta::namespace(&object).to_owned(), meta::name(&object).to_owned());
     let strategy = &*resource.strategy;
@@ -150,16 +150,14 @@ async fn create_named(
     }
     strategy.prepare_for_create(&mut object, &context);
     schema::conform_status(&*resource.row, &mut object);
-    // Admission cannot change `managedFields`.
-    meta::set(&mut object, "managedFields", None);
     let target = ObjectRef { resource, namespace: &namespace, name: &name };
     if !strategy.needs_allocation() {
-        return write_new(state, writer, target, object, managed).await;
+        return write_new(state, writer, target, object).await;
     }
     let mut allocation = Allocation::new(state, resource, object, None);
     loop {
         let candidate = allocation.allocate()?;
-        match write_new(state, writer, target, candidate, managed.clone()).await {
+        match write_new(state, writer, target, candidate).await {
             Err(status) => allocation.retry_after(status).await?,
             stored => return stored,
         }
@@ -171,7 +169,6 @@ async fn write_new(
     writer: &Writer,
     target: ObjectRef<'_>,
     mut object: Value,
-    managed: Option<Value>,
 ) -> Result<StoredObject, Status> {
     let row = &target.resource.row;
     validate(state, writer, target, &mut object).await?;
@@ -181,7 +178,6 @@ async fn write_new(
             "resourceVersion should not be set on objects to be created",
         ));
     }
-    meta::set(&mut object, "managedFields", managed);
     // The write loses a race only if the name is taken, so no copy of the object is kept for a
     // retry.
     let mut new = Some(Change::Put(object));

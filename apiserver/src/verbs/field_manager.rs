@@ -1,12 +1,12 @@
 //! Keeps `managedFields` in every write.
 //!
 //! They are computed when the object is decoded, patched and has its defaults, before admission and
-//! strategy change it: what those set belongs to no manager. Changes that admission makes to
-//! `managedFields` are dropped.
+//! strategy change it: what those set belongs to no manager. Admission sees `managedFields`, and its
+//! changes to them stay if they are valid.
 
 use kontiki_api::{
     Status, field,
-    managed_fields::{self, Convert, RequestScope},
+    managed_fields::{self, Convert, ManagedFields, RequestScope},
     meta,
 };
 use kontiki_json::Value;
@@ -83,7 +83,7 @@ pub fn scope<'a>(
     })
 }
 
-/// Updates `managedFields` of a changed object and returns them.
+/// Updates `managedFields` of a new or changed object and returns them.
 pub fn track_update(
     writer: &Writer,
     resource: &Resource,
@@ -91,7 +91,12 @@ pub fn track_update(
     old: Option<&Value>,
     new: &mut Value,
 ) -> Option<Value> {
-    update_managed_fields(writer, resource, subresource, old, new);
+    if writer.managed_fields == ManagedFieldsMode::Update {
+        let api_version = resource.row.api_version();
+        if let Some(scope) = scope(writer, resource, &api_version, subresource) {
+            managed_fields::update(&scope, old, new, &writer.manager, writer.now);
+        }
+    }
     new["metadata"].get("managedFields").cloned()
 }
 
@@ -115,26 +120,19 @@ pub async fn track_converted_update(
     }
 }
 
-/// Like `track_update`, for a new object. `managedFields` is removed from the object, so that
-/// admission and validation do not have to copy it.
-pub fn track_create(writer: &Writer, resource: &Resource, new: &mut Value) -> Option<Value> {
-    update_managed_fields(writer, resource, "", None, new);
-    meta::metadata_mut(new).shift_remove("managedFields")
-}
-
-fn update_managed_fields(
-    writer: &Writer,
-    resource: &Resource,
-    subresource: &str,
-    old: Option<&Value>,
-    new: &mut Value,
-) {
-    if writer.managed_fields == ManagedFieldsMode::Update {
-        let api_version = resource.row.api_version();
-        if let Some(scope) = scope(writer, resource, &api_version, subresource) {
-            managed_fields::update(&scope, old, new, &writer.manager, writer.now);
-        }
+/// Returns the `managedFields` that mutating admission has left in an object, or else the `tracked`
+/// ones, with a warning, if it has made them invalid.
+pub fn admitted(writer: &Writer, object: &Value, tracked: Option<Value>) -> Option<Value> {
+    let left = object["metadata"].get("managedFields");
+    if left == tracked.as_ref() {
+        return tracked;
     }
+    let Some(Err(error)) = left.map(ManagedFields::decode) else { return left.cloned() };
+    writer.annotations.warn(format!(
+        ".metadata.managedFields was in an invalid state after admission; this could be caused by \
+         an outdated mutating admission controller; please fix your requests: {error}"
+    ));
+    tracked
 }
 
 /// Sets the computed `managedFields`. Entries that have not changed keep their time.

@@ -206,6 +206,7 @@ async fn prepare(
         writer,
     };
     state.admission.mutate(state.reader(), &mut attributes).await?;
+    let managed = field_manager::admitted(writer, &new, managed);
     metadata::dedup_owner_references_and_warn(&mut new, &writer.annotations, true);
     strategy.set_defaults(&mut new);
     let context = Context { now: writer.now, user: &writer.user };

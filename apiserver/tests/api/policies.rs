@@ -272,3 +272,65 @@ async fn a_policy_sees_the_finalization_of_a_namespace() {
     let refusal = admin.update("/api/v1/namespaces/default/finalize", &released).await.refusal();
     assert!(refusal.contains("not by hand"), "{refusal}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn policies_see_the_managed_fields_of_every_write() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    admin.create(MAPS, &map("old", &json!({"a": "b"}))).await.ok();
+    let spec = json!({"validations": [
+        {"expression": "object.metadata.name != 'probe'"},
+        {"expression": "object.metadata.managedFields.all(one, one.manager != 'by-hand')"},
+    ]});
+    admin.create(POLICIES, &policy("managers", &spec)).await.ok();
+    admin.create(BINDINGS, &binding("managers", &json!({}))).await.ok();
+    until_applied(&admin, &json!({"a": "b"})).await;
+    for (method, name, media_type) in [
+        (Method::POST, "new", "json"),
+        (Method::PATCH, "new", "apply-patch+yaml"),
+        (Method::PUT, "old", "json"),
+        (Method::PATCH, "old", "merge-patch+json"),
+        (Method::PATCH, "old", "apply-patch+yaml"),
+    ] {
+        let path = if method == Method::POST { MAPS.to_owned() } else { format!("{MAPS}/{name}") };
+        let media_type = format!("application/{media_type}");
+        let object = json!({
+            "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"c": "d"},
+        });
+        for (manager, is_admitted) in [("by-hand", false), ("other", true)] {
+            let uri = format!("{path}?dryRun=All&fieldManager={manager}");
+            let answer = admin.call(method.clone(), &uri, &media_type, object.to_string()).await;
+            assert_eq!(answer.code.is_success(), is_admitted, "{method} {uri}: {}", answer.value);
+        }
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_valid_changes_of_managed_fields_by_admission_stay() {
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let replace = "[JSONPatch{op: 'replace', path: '/metadata/managedFields/0/' + object.data.field, \
+                   value: 'renamed'}]";
+    let spec = json!({
+        "reinvocationPolicy": "Never",
+        "mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": replace}}],
+    });
+    let mut rename = policy("rename", &spec);
+    rename["spec"]["matchConstraints"]["resourceRules"][0]["operations"] =
+        json!(["CREATE", "UPDATE"]);
+    admin.create(MAPS, &map("old", &json!({"field": "manager"}))).await.ok();
+    admin.create(MUTATING, &rename).await.ok();
+    let binding = json!({"metadata": {"name": "rename"}, "spec": {"policyName": "rename"}});
+    admin.create(MUTATING_BINDINGS, &binding).await.ok();
+    let (code, warnings, created) = until_applied(&admin, &json!({"field": "operation"})).await;
+    assert_eq!(code, 201, "{created}");
+    assert!(warnings[0].contains("invalid state after admission"), "{warnings:?}");
+    assert_eq!(created["metadata"]["managedFields"][0]["operation"], "Update");
+    let created = admin.create(MAPS, &map("new", &json!({"field": "manager"}))).await.ok();
+    let updated = admin.merge(&format!("{MAPS}/old"), &json!({"data": {"a": "b"}})).await.ok();
+    for object in [created, updated] {
+        assert_eq!(object["metadata"]["managedFields"][0]["manager"], "renamed");
+    }
+    cluster.stop().await;
+}
