@@ -28,11 +28,8 @@ async fn keep_time(state: Arc<ServerState>, due: watch::Sender<Revision>) {
     let mut last = state.caches.revision();
     loop {
         tokio::time::sleep(state.options.compaction_interval).await;
-        let now = state.caches.revision();
-        if now > last && last.0 > 0 {
-            due.send_replace(last);
-        }
-        last = now;
+        due.send_if_modified(|due| std::mem::replace(due, last) < last);
+        last = state.caches.revision();
     }
 }
 

@@ -22,7 +22,7 @@ use kontiki_api::{
     quota::{self, Evaluator, UsageContext},
 };
 use kontiki_json::Value;
-use kontiki_raft::types::Revision;
+use kontiki_raft::types::{ReserveUse, Revision};
 
 use devices::{CachedDevices, keep_devices_charged};
 use namespace_locks::NamespaceLocks;
@@ -294,6 +294,8 @@ impl<'a> QuotaCharge<'a> {
             time_to_live: None,
             fence: None,
             quota: None,
+            // A new object that was charged first is refused next, and this also is its refund.
+            reserve_use: Some(ReserveUse::Deletion),
         });
         let outcome = written.await?;
         Ok(matches!(outcome, WriteOutcome::Written(_)))

@@ -27,7 +27,7 @@ use kontiki_raft::{
     mutations::Mutation,
     types::{
         Compare, Consistency, Delete, KeyRange, KeyValue, LeaseId, Op, OpResult, Put, Range,
-        RangeReply, RangeRequest, Revision, Txn,
+        RangeReply, RangeRequest, ReserveUse, Revision, Txn, TxnReply,
     },
 };
 use kontiki_resources::strategy::Reservation;
@@ -80,6 +80,8 @@ pub struct Write<'a> {
     pub fence: Option<Fence>,
     /// The quota that the write is charged to.
     pub quota: Option<&'a QuotaUpdate>,
+    /// Why it may be made on a full disk.
+    pub reserve_use: Option<ReserveUse>,
 }
 
 /// The result of a write.
@@ -144,15 +146,14 @@ impl Storage {
             Some(ttl) => self.leases.get(&*self.backend, ttl).await?,
             None => LeaseId(0),
         };
-        let txn = self.transaction(&write, lease);
-        let reply = match self.backend.txn(txn).await {
+        let reply = match self.commit(&write, lease).await {
             Err(BackendError::LeaseNotFound) => {
                 // The shared lease expired before the write: get a new one, once.
                 let lease = match write.time_to_live {
                     Some(ttl) => self.leases.renew(&*self.backend, ttl).await?,
                     None => LeaseId(0),
                 };
-                self.backend.txn(self.transaction(&write, lease)).await?
+                self.commit(&write, lease).await?
             }
             other => other?,
         };
@@ -178,6 +179,16 @@ impl Storage {
             // All other preconditions hold, so the quota must have changed.
             None if write.quota.is_some() => Ok(WriteOutcome::QuotaChanged),
             None => Ok(WriteOutcome::Changed(current)),
+        }
+    }
+
+    /// Asks for the reserve only after a refusal, because that adds a compare to the transaction.
+    async fn commit(&self, write: &Write<'_>, lease: LeaseId) -> Result<TxnReply, BackendError> {
+        match (self.backend.txn(self.transaction(write, lease)).await, write.reserve_use) {
+            (Err(BackendError::NoSpace), Some(purpose)) => {
+                self.backend.txn(self.transaction(write, lease).using_reserve(purpose)).await
+            }
+            (outcome, _) => outcome,
         }
     }
 

@@ -77,6 +77,7 @@ const SMALL_PART_BYTES: usize = 512 << 10;
 pub(crate) struct LogStore {
     shared: Arc<Shared>,
     on_append: Option<Arc<OnAppend>>,
+    last_at_start: Option<u64>,
 }
 
 type OnAppend = dyn Fn(&[Entry]) + Send + Sync;
@@ -117,7 +118,7 @@ impl LogStore {
             vote_sync: VoteSync::default(),
             alarm,
         };
-        let log = LogStore { shared: Arc::new(shared), on_append: None };
+        let log = LogStore { shared: Arc::new(shared), on_append: None, last_at_start: None };
         if Mutation::LoseLogTail.is_on()
             && let Some(first_lost) =
                 log.state()?.last_log_id.and_then(|id| id.index.checked_sub(20))
@@ -126,8 +127,9 @@ impl LogStore {
             log.shared.disk.write(vec![LogWrite::Remove(first_lost..u64::MAX)])?;
         }
         let state = log.state()?;
-        log.shared.durable.start_at(state.last_log_id.map(|id| id.index));
-        Ok(log)
+        let last_at_start = state.last_log_id.map(|id| id.index);
+        log.shared.durable.start_at(last_at_start);
+        Ok(LogStore { last_at_start, ..log })
     }
 
     /// The same log, which shows appended entries to `observer` once their flush is queued.
@@ -148,6 +150,24 @@ impl LogStore {
     /// The last entry to purge so that the rest has at most `bytes`.
     pub(crate) fn last_beyond(&self, bytes: u64) -> Option<u64> {
         self.shared.log_size.lock().last_beyond(bytes)
+    }
+
+    /// The last entry whose size is not known, because it was appended before the start.
+    pub(crate) fn last_at_start(&self) -> Option<u64> {
+        self.last_at_start
+    }
+
+    /// Frees the space of entries that are stored twice. Blocks the thread.
+    pub(crate) fn drop_duplicates(&self) -> io::Result<()> {
+        self.shared.disk.drop_duplicates()
+    }
+
+    /// Frees the space of all purged entries at once. Blocks the thread.
+    pub(crate) fn shrink(&self) -> io::Result<()> {
+        let Some(purged) = self.purged()? else { return Ok(()) };
+        // The purge must be durable before its entries are gone.
+        self.shared.disk.sync()?;
+        self.shared.disk.shrink(purged + 1)
     }
 
     /// Returns the signal that reports corrupt data in the log.

@@ -50,6 +50,8 @@ pub struct Tuning {
     /// A file on the store's disk that its owner removes when space is short. Its size counts as
     /// free space, and the store removes it if the owner does not.
     pub spare_file: Option<PathBuf>,
+    /// Whether a leader that refuses puts compacts all history, whatever the retention.
+    pub drops_history_when_full: bool,
     /// The interval of checks that all members hold the same state.
     pub compare_every: Duration,
     /// Approximate size limit of the log: half of it may have to be replayed by a restart, the
@@ -83,6 +85,7 @@ impl Default for Tuning {
             level: crate::identity::DATA_LEVEL,
             disk_reserve: None,
             spare_file: None,
+            drops_history_when_full: true,
             compare_every: Duration::from_secs(300),
             log_bytes: 512 << 20,
             retention: Retention::default(),

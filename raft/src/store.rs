@@ -23,6 +23,8 @@ mod open;
 mod peer_requests;
 mod propose;
 mod read_index;
+mod reclaimer;
+mod reserve;
 mod retention;
 mod server_changes;
 mod serving;
@@ -90,6 +92,7 @@ struct Inner {
     read_indexes: ReadIndexes,
     batching: batching::ProposalSender,
     health: Health,
+    reserve: reserve::Reserve,
     corruption: Corruption,
     topics: topics::Topics,
     ready: tokio::sync::OnceCell<()>,
@@ -306,20 +309,8 @@ impl Store {
 
     /// Flushes the state and purges the log before it, which otherwise happens as the log grows.
     pub async fn snapshot_and_purge(&self) -> Result<(), Error> {
-        let stopped = |_| Error::ShutDown;
-        let index = self.0.state.applied().next_index.saturating_sub(1);
-        let raft = &self.0.raft;
-        raft.trigger().snapshot().await.map_err(stopped)?;
-        raft.wait(Some(MAINTENANCE_MAX))
-            .metrics(|m| m.snapshot.as_ref().is_some_and(|id| id.index >= index), "snapshot")
-            .await
-            .map_err(|error| Error::Storage(std::io::Error::other(error)))?;
-        raft.trigger().purge_log(index).await.map_err(stopped)?;
-        raft.wait(Some(MAINTENANCE_MAX))
-            .metrics(|m| m.purged.as_ref().is_some_and(|id| id.index >= index), "purge")
-            .await
-            .map_err(|error| Error::Storage(std::io::Error::other(error)))?;
-        Ok(())
+        let index = self.0.flush_state().await?;
+        self.0.purge_log(index).await
     }
 
     /// Stops at once, as if the machine had crashed: without a handover and without a flush. For
@@ -364,6 +355,30 @@ impl Store {
             let stop = move || runtime.shutdown_timeout(HANDOVER_MAX);
             blocking(stop).await.map_err(|_| Error::ShutDown)?;
         }
+        Ok(())
+    }
+}
+
+impl Inner {
+    /// Flushes the state, and returns an entry up to which the log may be purged.
+    async fn flush_state(&self) -> Result<u64, Error> {
+        let index = self.state.applied().next_index.saturating_sub(1);
+        self.raft.trigger().snapshot().await.map_err(|_| Error::ShutDown)?;
+        self.raft
+            .wait(Some(MAINTENANCE_MAX))
+            .metrics(|m| m.snapshot.as_ref().is_some_and(|id| id.index >= index), "snapshot")
+            .await
+            .map_err(|error| Error::Storage(std::io::Error::other(error)))?;
+        Ok(index)
+    }
+
+    async fn purge_log(&self, index: u64) -> Result<(), Error> {
+        self.raft.trigger().purge_log(index).await.map_err(|_| Error::ShutDown)?;
+        self.raft
+            .wait(Some(MAINTENANCE_MAX))
+            .metrics(|m| m.purged.as_ref().is_some_and(|id| id.index >= index), "purge")
+            .await
+            .map_err(|error| Error::Storage(std::io::Error::other(error)))?;
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ pub use self::{
     read::{
         Consistency, Range, RangeReply, RangeRequest, RevisionBounds, Sort, SortOrder, SortTarget,
     },
-    txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnReply},
+    txn::{Compare, Delete, Op, OpResult, Put, Relation, ReserveUse, Target, Txn, TxnReply},
 };
 
 /// The store's revision: it rises by one with every transaction that writes.

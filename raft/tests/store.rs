@@ -14,6 +14,8 @@ mod damage;
 mod disk_faults;
 #[path = "store/faults.rs"]
 mod faults;
+#[path = "store/full_disk.rs"]
+mod full_disk;
 #[path = "store/lab.rs"]
 mod lab;
 #[path = "store/leases.rs"]

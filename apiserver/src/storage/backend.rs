@@ -75,6 +75,12 @@ pub enum BackendError {
     /// No leader answered in time. Whether a write was applied is unknown.
     #[error("{0}")]
     Timeout(String),
+    /// The disks of the servers are full.
+    #[error(
+        "etcdserver: mvcc: database space exceeded: no majority of the voters has free disk space; \
+         delete objects, or free space on the servers"
+    )]
+    NoSpace,
     /// The store refuses the request for good.
     #[error("{0}")]
     Refused(String),
@@ -114,6 +120,7 @@ impl From<BackendError> for Status {
                 tracing::debug!("request to the store timed out: {reason}");
                 Status::timeout("etcdserver: request timed out", 1)
             }
+            BackendError::NoSpace => Status::service_unavailable(error.to_string()),
             BackendError::Refused(reason) => Status::service_unavailable(reason),
             // Another server, or this one after its restart, can serve the request.
             BackendError::Unavailable(reason) => Status::not_ready(reason, 1),

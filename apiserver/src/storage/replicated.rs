@@ -22,6 +22,7 @@ fn backend_error(error: Error) -> BackendError {
         }
         Error::Refused(CommandError::Fenced { .. }) => BackendError::Fenced(error.to_string()),
         Error::Refused(CommandError::LeaseNotFound { .. }) => BackendError::LeaseNotFound,
+        Error::Refused(CommandError::NoSpace) => BackendError::NoSpace,
         Error::Timeout { .. } => BackendError::Timeout(error.to_string()),
         Error::Refused(_) => BackendError::Refused(error.to_string()),
         other => BackendError::Unavailable(other.to_string()),

@@ -7,6 +7,8 @@
 //! An update without a change writes a custom resource that is stored in another version, or without
 //! present defaults: what tools for storage migration rely on.
 
+mod size;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,7 +17,7 @@ use kontiki_api::{
     status::{ConflictReason, OPTIMISTIC_LOCK_ERROR},
 };
 use kontiki_json::{Value, json};
-use kontiki_raft::types::{KeyValue, Revision};
+use kontiki_raft::types::{KeyValue, ReserveUse, Revision};
 use kontiki_resources::strategy::{Reservation, Strategy};
 
 use crate::{
@@ -195,21 +197,23 @@ async fn write(
     writer: &Writer,
     target: ObjectRef<'_>,
     current: Current,
-    change: Change,
+    mut change: Change,
 ) -> Result<TryUpdate, Status> {
     let strategy = &*target.resource.strategy;
+    let (old, created) = (current.object.as_ref(), current.object.is_none());
+    let value: Option<Bytes> = match &mut change {
+        Change::Put(new) => {
+            super::depth::check(new, old)?;
+            Some(size::seal(state, writer, target, new, old).await?.into())
+        }
+        Change::Remove(_) | Change::Keep => None,
+    };
     let (new, last) = match &change {
         Change::Put(new) => (Some(new), None),
         Change::Remove(last) => (None, Some(last.clone())),
         Change::Keep => (None, None),
     };
-    let (old, created) = (current.object.as_ref(), current.object.is_none());
-    new.map_or(Ok(()), |new| super::depth::check(new, old))?;
     let (reserve, release) = changed_reservations(strategy, old, new);
-    let value: Option<Bytes> = match new {
-        Some(new) => Some(state.converters.seal(target.resource, new, &writer.seat).await?.into()),
-        None => None,
-    };
     let compresses = strategy.is_compressed() && state.storage.reads_compressed();
     let compress = |value: &Bytes| envelope::compress(value).into();
     let stored = if compresses { value.as_ref().map(compress) } else { value.clone() };
@@ -236,6 +240,7 @@ async fn write(
             .filter(|ttl| !ttl.is_zero()),
         fence: writer.fence,
         quota: None,
+        reserve_use: reserve_use(new, old),
     };
     let outcome = if is_exempt {
         // The next request reuses this memory while it is still in the CPU's cache.
@@ -267,6 +272,13 @@ async fn write(
                 .because(ConflictReason::AlreadyAllocated))
         }
     }
+}
+
+/// A deletion also needs updates of other objects, such as the status of a Job, a disruption budget,
+/// or the lease of the controller that removes a finalizer. So only new objects get no reserve.
+fn reserve_use(new: Option<&Value>, old: Option<&Value>) -> Option<ReserveUse> {
+    let deletes = new.is_none_or(meta::is_deleting);
+    old.map(|_| if deletes { ReserveUse::Deletion } else { ReserveUse::Update })
 }
 
 /// The addresses and ports that a write takes, and the keys of those that it releases.

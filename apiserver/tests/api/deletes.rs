@@ -1,10 +1,16 @@
 //! Delete: grace periods, finalizers, preconditions, namespaces.
 
+use std::sync::{Arc, atomic::Ordering};
+
 use http::Method;
 use kontiki_json::{Value, json};
 use kontiki_raft::types::{Op, Put, Txn};
 
-use crate::support::{CONFIG_MAPS, Caller, Cluster, config_map};
+use crate::{
+    faulty_store::FaultyStore,
+    quotas::quota,
+    support::{CONFIG_MAPS, Caller, Cluster, config_map},
+};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
@@ -172,5 +178,39 @@ async fn undecodable_object_is_skipped_and_can_be_deleted() {
     admin.delete(&uri).await.ok();
     assert_eq!(admin.delete(&uri).await.code, 404);
     admin.create(CONFIG_MAPS, &config_map("bad")).await.ok();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_disk_refuses_no_step_of_a_deletion() {
+    let cluster = Cluster::start().await;
+    let store = Arc::new(FaultyStore::new(&cluster.store));
+    let admin = cluster.another_on(store.clone()).await;
+    for name in ["first", "second"] {
+        quota(&admin, name, json!({"configmaps": "5"})).await;
+    }
+    let held = json!({"metadata": {"name": "held", "finalizers": ["example.com/a"]}});
+    admin.create(CONFIG_MAPS, &held).await.ok();
+    pod(&admin, "bound").await;
+    bind(&admin, "bound").await;
+    admin.create("/api/v1/namespaces", &json!({"metadata": {"name": "old"}})).await.ok();
+
+    store.is_full.store(true, Ordering::Relaxed);
+    let refusal = admin.create(CONFIG_MAPS, &config_map("new")).await.refusal();
+    assert!(refusal.contains("database space exceeded"), "{refusal}");
+    let held = format!("{CONFIG_MAPS}/held");
+    let bound = format!("{PODS}/bound");
+    let old = "/api/v1/namespaces/old";
+    admin.delete(&held).await.ok();
+    admin.merge(&held, &json!({"metadata": {"finalizers": null}})).await.ok();
+    admin.delete(&bound).await.ok();
+    admin.merge(&format!("{bound}/status"), &json!({"status": {"phase": "Failed"}})).await.ok();
+    admin.delete(&format!("{bound}?gracePeriodSeconds=0")).await.ok();
+    let mut namespace = admin.delete(old).await.ok();
+    namespace["spec"] = json!({"finalizers": []});
+    admin.update(&format!("{old}/finalize"), &namespace).await.ok();
+    for path in [&held, &bound, old] {
+        assert_eq!(admin.get(path).await.code, 404, "{path}");
+    }
     cluster.stop().await;
 }

@@ -1,7 +1,7 @@
 //! A backend that injects faults between API server and store.
 
 use std::{
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
     time::Duration,
 };
 
@@ -23,6 +23,8 @@ pub(crate) struct FaultyStore {
     /// Number of updates of deployments that are to lose their race.
     pub(crate) lost_races: AtomicUsize,
     pub(crate) cluster_version: u32,
+    /// Whether puts are refused unless they ask for the reserve.
+    pub(crate) is_full: AtomicBool,
     /// Writes of ConfigMaps wait while this is set. Each of them has a receiver.
     pub(crate) holds_config_maps: tokio::sync::watch::Sender<bool>,
 }
@@ -34,6 +36,7 @@ impl FaultyStore {
             not_serving: CancellationToken::new(),
             lost_races: AtomicUsize::new(0),
             cluster_version: kontiki_raft::DATA_LEVEL,
+            is_full: AtomicBool::new(false),
             holds_config_maps: tokio::sync::watch::Sender::default(),
         }
     }
@@ -65,6 +68,10 @@ impl Backend for FaultyStore {
     async fn txn(&self, txn: Txn) -> Result<TxnReply, BackendError> {
         if format!("{txn:?}").contains("/registry/configmaps/default/") {
             drop(self.holds_config_maps.subscribe().wait_for(|holds| !holds).await);
+        }
+        let puts = txn.success.iter().any(|op| matches!(op, Op::Put(_)));
+        if self.is_full.load(Ordering::Relaxed) && puts && txn.reserve_use().is_none() {
+            return Err(BackendError::NoSpace);
         }
         self.overtake(&txn).await?;
         Backend::txn(&self.store, txn).await

@@ -13,7 +13,7 @@ const PODS: &str = "/api/v1/namespaces/default/pods";
 const QUOTAS: &str = "/api/v1/namespaces/default/resourcequotas";
 
 /// Creates a quota and waits until it is counted.
-async fn quota(admin: &Caller, name: &str, hard: Value) {
+pub(crate) async fn quota(admin: &Caller, name: &str, hard: Value) {
     let mut watch =
         admin.watch(&format!("{QUOTAS}?watch=1&fieldSelector=metadata.name={name}")).await;
     let object = json!({"metadata": {"name": name}, "spec": {"hard": hard}});

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use http::{Method, Request};
 use http_body_util::Full;
+use kontiki_apiserver::storage::envelope;
 use kontiki_json::{Value, json};
+use kontiki_raft::types::{Op, Put, Txn};
 
 use crate::support::{CONFIG_MAPS, Cluster, config_map};
 
@@ -177,5 +179,38 @@ async fn writes_return_warnings() {
     let seen = warned(Method::PATCH, &format!("{endpoints}/e"), merge, &patch).await;
     assert_eq!(seen.len(), 1);
     assert!(seen[0].contains("Endpoints is deprecated"), "{seen:?}");
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn objects_cannot_grow_beyond_etcds_limit_but_large_ones_can_be_deleted() {
+    const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
+    let cluster = Cluster::start().await;
+    let admin = cluster.admin();
+    let revision = |name: &str, kib: usize| {
+        json!({
+            "apiVersion": "apps/v1", "kind": "ControllerRevision", "revision": 1,
+            "metadata": {"name": name, "namespace": "default", "finalizers": ["example.com/a"]},
+            "data": {"text": "x".repeat(kib << 10)},
+        })
+    };
+    let annotation = json!({"metadata": {"annotations": {"a": "x".repeat(100 << 10)}}});
+    assert_eq!(admin.create(REVISIONS, &revision("a", 1600)).await.code, 413);
+    admin.create(REVISIONS, &revision("a", 1500)).await.ok();
+    let refusal = admin.merge(&format!("{REVISIONS}/a"), &annotation).await.refusal();
+    assert!(refusal.starts_with("413 ") && refusal.contains("request is too large"), "{refusal}");
+
+    // Escapes do not count, since upstream stores this kind as protobuf.
+    let quotes = json!({"metadata": {"name": "quotes"}, "data": {"a": "\"".repeat(1000 << 10)}});
+    admin.create(CONFIG_MAPS, &quotes).await.ok();
+
+    let key = "/registry/controllerrevisions/default/old";
+    let put = Put::new(key, envelope::seal(&revision("old", 4000)));
+    cluster.store.txn(Txn::from_ops([Op::Put(put)])).await.unwrap();
+    let old = format!("{REVISIONS}/old");
+    assert_eq!(admin.merge(&old, &annotation).await.code, 413);
+    admin.delete(&old).await.ok();
+    admin.merge(&old, &json!({"metadata": {"finalizers": null}})).await.ok();
+    assert_eq!(admin.get(&old).await.code, 404);
     cluster.stop().await;
 }

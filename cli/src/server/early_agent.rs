@@ -103,8 +103,9 @@ async fn prepare_with_disk(
     }
     let prepared = bootstrap::prepare(config, directory).await?;
     let store_dir = directory.path.join("store");
-    store_disk::wait(move || kontiki_raft::wait_for_space(&store_dir), START_WAIT, disk_fault)
-        .await?;
+    let spare_file = Some(foundation::spare_file(config));
+    let wait = move || kontiki_raft::wait_for_space(&store_dir, spare_file);
+    store_disk::wait(wait, START_WAIT, disk_fault).await?;
     Ok(prepared)
 }
 

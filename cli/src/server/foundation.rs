@@ -324,10 +324,17 @@ fn store_options(
             snapshot_rate: config.snapshot_rate,
             retention: config.retention,
             replaced: prepared.rejoin.replaced.clone(),
-            spare_file: Some(config.common.data_dir.join("kubelet").join(RESERVED_SPACE_FILE)),
+            spare_file: Some(spare_file(config)),
+            // Clients of etcd's API decide about their history themselves.
+            drops_history_when_full: !config.cluster.store_only,
             ..Tuning::default()
         },
     }
+}
+
+/// Returns the file in which the kubelet holds space for the store.
+pub(super) fn spare_file(config: &Server) -> PathBuf {
+    config.common.data_dir.join("kubelet").join(RESERVED_SPACE_FILE)
 }
 
 #[cfg(test)]

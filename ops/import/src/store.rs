@@ -163,6 +163,7 @@ impl Writer {
             time_to_live: time_to_live.filter(|time| !time.is_zero()),
             fence: None,
             quota: None,
+            reserve_use: None,
         };
         let outcome = self.storage.write(write).await;
         match outcome.with_context(|| format!("cannot write {resource} {name}"))? {

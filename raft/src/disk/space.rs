@@ -122,8 +122,9 @@ pub(crate) fn level(before: SpaceLevel, available: u64, reserve: u64) -> SpaceLe
 }
 
 /// Waits for the space that is needed to start: otherwise a member with a full disk would be
-/// restarted again and again.
-pub fn wait_for_space(directory: &Path) {
+/// restarted again and again. The [spare file](crate::Tuning::spare_file) gives its space for that.
+pub fn wait_for_space(directory: &Path, spare_file: Option<PathBuf>) {
+    let spare = spare_file.map(SpareFile::new);
     let mut looks = 0u32;
     while let Ok(space) = DiskSpace::measure(directory)
         && space.available < START_BYTES_MIN
@@ -135,6 +136,9 @@ pub fn wait_for_space(directory: &Path) {
             );
         }
         looks += 1;
+        if let Some(spare) = &spare {
+            let _ = spare.space_with_it(directory, Some(START_BYTES_MIN));
+        }
         std::thread::sleep(START_PAUSE);
     }
 }

@@ -37,4 +37,14 @@ pub(crate) trait LogDisk: Send + Sync {
 
     /// Deletes those entries before `first_kept` that it can delete without rewriting others.
     fn reclaim(&self, first_kept: u64) -> io::Result<()>;
+
+    /// Frees the space of entries that are stored twice.
+    fn drop_duplicates(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Frees the space of all entries before `first_kept`, even if others must be rewritten.
+    fn shrink(&self, first_kept: u64) -> io::Result<()> {
+        self.reclaim(first_kept)
+    }
 }

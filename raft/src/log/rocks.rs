@@ -125,6 +125,21 @@ impl LogDisk for RocksLog {
         let (from, to) = (0_u64.to_be_bytes(), last.to_be_bytes());
         self.db.delete_file_in_range_cf(&self.column(ENTRIES), from, to).map_err(io_error)
     }
+
+    fn drop_duplicates(&self) -> io::Result<()> {
+        // The metadata hardly grows, and so keeps write-ahead logs whose entries are in tables.
+        self.db.flush_cf(&self.column(META)).map_err(io_error)
+    }
+
+    fn shrink(&self, first_kept: u64) -> io::Result<()> {
+        self.reclaim(first_kept)?;
+        self.write(vec![LogWrite::Remove(0..first_kept)])?;
+        self.db.flush_cf(&self.column(ENTRIES)).map_err(io_error)?;
+        self.drop_duplicates()?;
+        let end = Some(first_kept.to_be_bytes());
+        self.db.compact_range_cf(&self.column(ENTRIES), None::<&[u8]>, end);
+        Ok(())
+    }
 }
 
 /// Opens the database; its end may be damaged by a crash or a power failure.

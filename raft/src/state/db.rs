@@ -20,6 +20,7 @@ use rocksdb::{
     BottommostLevelCompaction, BoundColumnFamily, ColumnFamilyDescriptor, CompactOptions, DB,
     DBRawIterator, FlushOptions, Options, ReadOptions, WriteBatch, WriteOptions,
     checkpoint::Checkpoint,
+    properties::{CUR_SIZE_ALL_MEM_TABLES, PropName, TOTAL_SST_FILES_SIZE},
 };
 
 use super::{
@@ -33,11 +34,15 @@ use crate::{
     mvcc::{Space, View, view::Visit},
 };
 
+/// The most that one merge writes: all of the two top levels, or a part of two lower ones.
+const MERGE_BYTES_MAX: u64 = 512 << 20;
+
 pub(super) struct RocksState {
     // Closed before the directory is removed.
     db: Option<DB>,
     path: PathBuf,
     obsolete: AtomicBool,
+    are_merges_paused: AtomicBool,
     alarm: CorruptionSignal,
 }
 
@@ -83,7 +88,8 @@ impl RocksState {
 
     fn new(db: DB, path: &Path, alarm: CorruptionSignal) -> RocksState {
         let obsolete = AtomicBool::new(false);
-        RocksState { db: Some(db), path: path.to_owned(), obsolete, alarm }
+        let are_merges_paused = AtomicBool::new(false);
+        RocksState { db: Some(db), path: path.to_owned(), obsolete, are_merges_paused, alarm }
     }
 
     fn db(&self) -> &DB {
@@ -92,6 +98,37 @@ impl RocksState {
 
     fn column(&self, space: Space) -> Arc<BoundColumnFamily<'_>> {
         self.db().cf_handle(space.name()).expect("opened with this column family")
+    }
+
+    fn size(&self, space: Space, property: &PropName) -> u64 {
+        self.db().property_int_value_cf(&self.column(space), property).ok().flatten().unwrap_or(0)
+    }
+
+    fn total(&self, property: &PropName) -> u64 {
+        Space::ALL.into_iter().map(|space| self.size(space, property)).sum()
+    }
+
+    fn set_option(&self, space: Space, name: &str, value: &impl ToString) -> io::Result<()> {
+        let options = [(name, &*value.to_string())];
+        self.db().set_options_cf(&self.column(space), &options).map_err(io::Error::other)
+    }
+
+    fn merge(&self, space: Space) {
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
+        let all = None::<&[u8]>;
+        self.db().compact_range_cf_opt(&self.column(space), all, all, &options);
+    }
+
+    /// Returns whether the keys and values of a space that are not deleted have at most `bytes`.
+    fn holds_at_most(&self, space: Space, bytes: u64) -> io::Result<bool> {
+        let mut found = 0;
+        self.read_once().walk(space, &[], None, &mut |key, value| {
+            found += (key.len() + value.len()) as u64;
+            if found > bytes { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })?;
+        Ok(found <= bytes)
     }
 }
 
@@ -148,25 +185,48 @@ impl StateDisk for RocksState {
 
     fn rewrite(&self) -> io::Result<()> {
         self.flush()?;
-        let mut options = CompactOptions::default();
-        options.set_exclusive_manual_compaction(false);
-        options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
         for space in Space::ALL {
-            let all = None::<&[u8]>;
-            self.db().compact_range_cf_opt(&self.column(space), all, all, &options);
+            self.merge(space);
         }
         Ok(())
     }
 
+    fn shrink(&self, space: Space, room: u64) -> io::Result<bool> {
+        let stored = self.size(space, TOTAL_SST_FILES_SIZE);
+        if stored <= room || self.holds_at_most(space, room)? {
+            self.merge(space);
+        } else if room >= MERGE_BYTES_MAX {
+            self.set_option(space, "max_compaction_bytes", &(MERGE_BYTES_MAX / 2))?;
+            self.merge(space);
+            self.set_option(space, "max_compaction_bytes", &tables::COMPACTION_BYTES_MAX)?;
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn limit_merges(&self, room: u64) -> io::Result<()> {
+        let pauses = room < self.bytes().min(MERGE_BYTES_MAX);
+        if self.are_merges_paused.swap(pauses, Ordering::Relaxed) == pauses {
+            return Ok(());
+        }
+        // An option takes effect even if the disk has no room for the file that records it.
+        let set =
+            Space::ALL.map(|space| self.set_option(space, "disable_auto_compactions", &pauses));
+        set.into_iter().collect()
+    }
+
     fn bytes(&self) -> u64 {
-        use rocksdb::properties::{CUR_SIZE_ALL_MEM_TABLES, TOTAL_SST_FILES_SIZE};
-        let sizes = Space::ALL.into_iter().flat_map(|space| {
-            [TOTAL_SST_FILES_SIZE, CUR_SIZE_ALL_MEM_TABLES].map(|name| {
-                let size = self.db().property_int_value_cf(&self.column(space), name);
-                size.ok().flatten().unwrap_or(0)
-            })
-        });
-        sizes.sum()
+        self.total(TOTAL_SST_FILES_SIZE) + self.unflushed_bytes()
+    }
+
+    fn unflushed_bytes(&self) -> u64 {
+        self.total(CUR_SIZE_ALL_MEM_TABLES)
+    }
+
+    fn bytes_until_flush(&self) -> u64 {
+        // RocksDB flushes at seven eighths of the limit.
+        (tables::write_buffers_bytes() as u64 / 8 * 7).saturating_sub(self.unflushed_bytes())
     }
 
     fn checkpoint(&self, path: &Path) -> io::Result<()> {

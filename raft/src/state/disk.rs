@@ -52,8 +52,28 @@ pub(crate) trait StateDisk: Send + Sync {
         self.flush()
     }
 
+    /// Rewrites the files of one space in the same way, and returns true, if `room` bytes suffice.
+    fn shrink(&self, _space: Space, _room: u64) -> io::Result<bool> {
+        Ok(true)
+    }
+
+    /// Lets files be merged in the background only if `room` bytes suffice for that.
+    fn limit_merges(&self, _room: u64) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Bytes of the tables and memtables.
     fn bytes(&self) -> u64;
+
+    /// Bytes that a flush would write.
+    fn unflushed_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Bytes that can be written before a flush begins by itself.
+    fn bytes_until_flush(&self) -> u64 {
+        0
+    }
 
     /// Writes a checkpoint of the current state, or a slightly later one, to the new directory `path`.
     fn checkpoint(&self, path: &Path) -> io::Result<()>;
@@ -132,6 +152,28 @@ impl StateDb {
     /// Flushes, and rewrites the files without the values that were deleted or replaced.
     pub(crate) fn rewrite(&self) -> io::Result<()> {
         self.0.rewrite()
+    }
+
+    /// Rewrites the files of one space in the same way, and returns true, if `room` bytes suffice.
+    pub(crate) fn shrink(&self, space: Space, room: u64) -> io::Result<bool> {
+        self.0.shrink(space, room)
+    }
+
+    /// Lets files be merged in the background only if `room` bytes suffice for that.
+    pub(crate) fn limit_merges(&self, room: u64) -> io::Result<()> {
+        self.0.limit_merges(room)
+    }
+
+    /// Bytes that a flush would write.
+    pub(crate) fn unflushed_bytes(&self) -> u64 {
+        self.0.unflushed_bytes()
+    }
+
+    /// Returns how much may be written with `available` bytes on the disk: what a flush would leave
+    /// of them, or else what causes no flush.
+    pub(crate) fn room(&self, available: u64) -> u64 {
+        let without_flush = available.min(self.0.bytes_until_flush());
+        available.saturating_sub(self.unflushed_bytes()).max(without_flush)
     }
 
     /// The signal for corrupt data.

@@ -17,6 +17,8 @@ const STOP_TABLES: i32 = 72;
 /// How many times larger a level is than the one above. With RocksDB's default of 10, a large state
 /// is rewritten more often, and in larger compactions.
 const LEVEL_MULTIPLIER: f64 = 4.0;
+/// The most that one compaction reads: RocksDB's default.
+pub(super) const COMPACTION_BYTES_MAX: u64 = 25 * (64 << 20);
 /// The process's open-file limit is divided by this to get the number of tables that stay open,
 /// within bounds. Reopening a table reads its whole index and filter.
 const OPEN_FILES_PARTS: usize = 25;
@@ -52,15 +54,21 @@ pub(super) fn cache() -> Cache {
     Cache::new_hyper_clock_cache(memory::buffer(BLOCK_CACHE_BYTES), 0)
 }
 
+pub(super) fn write_buffers_bytes() -> usize {
+    memory::size(WRITE_BUFFERS_BYTES, WRITE_BUFFERS_BYTES / 8)
+}
+
 /// The options of the whole database. Compactions run with normal priority: if they starve,
 /// memtables and level 0 fill up, and writes have to wait.
 pub(super) fn database() -> Options {
-    let mut options = database::options();
+    // A merge would preallocate as much as it reads, and so fill a disk that it is to free.
+    let options = database::options().get_options_from_string("allow_fallocate=false");
+    let mut options = options.expect("RocksDB has this option");
     options.set_atomic_flush(true);
     // One job flushes and two compact, so that a long compaction of one space does not delay the
     // others.
     options.set_max_background_jobs(memory::size(3, 2));
-    options.set_db_write_buffer_size(memory::size(WRITE_BUFFERS_BYTES, WRITE_BUFFERS_BYTES / 8));
+    options.set_db_write_buffer_size(write_buffers_bytes());
     let files = open_files::share(OPEN_FILES_PARTS, OPEN_FILES_MAX).max(OPEN_FILES_MIN);
     options.set_max_open_files(i32::try_from(files).expect("it is bounded"));
     options

@@ -72,7 +72,12 @@ impl Health {
 
     /// Whether this member's disk is full, or too few voters' disks have free space.
     pub(super) fn is_short_of_space(&self) -> bool {
-        self.own().space != SpaceLevel::Enough || self.refuses_puts.load(Ordering::Relaxed)
+        self.own().space != SpaceLevel::Enough || self.refuses_puts()
+    }
+
+    /// Whether this member leads, and too few voters have free disk space.
+    pub(super) fn refuses_puts(&self) -> bool {
+        self.refuses_puts.load(Ordering::Relaxed)
     }
 
     /// By how much the leader wants election timeouts widened.
@@ -81,7 +86,7 @@ impl Health {
     }
 
     /// Whether the disk has space for what a leader appends. While a leader accepts no puts, it only
-    /// appends commands that free space.
+    /// appends what the [reserve](super::reserve) has room for.
     pub(super) fn may_append(&self) -> bool {
         let is_critical = self.own().space == SpaceLevel::Critical;
         !is_critical || self.leader().is_some_and(|status| !status.accepts_puts)
@@ -123,6 +128,7 @@ pub(super) async fn run(
             voters.clear();
             inner.health.refuses_puts.store(false, Ordering::Relaxed);
             metrics::health().takes_puts.set(0);
+            inner.wake_reclaimer();
             continue;
         }
         inner.query_voters(&mut voters).await;
@@ -134,6 +140,7 @@ pub(super) async fn run(
         }
         let own = inner.health.own();
         inner.decide_on_puts(&own, &voters);
+        inner.wake_reclaimer();
         let since = last_handover.map(|at| at.elapsed());
         if let Some((mut candidates, reason)) = decisions::handover(&own, &voters, since) {
             for witness in inner.members().iter().filter(|member| member.is_witness()) {

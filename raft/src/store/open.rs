@@ -12,7 +12,10 @@ use tokio::{runtime::Handle, sync::watch};
 use super::{
     Inner, ReadIndexes, Store, batching, compactor,
     corruption::{CORRUPT, Corruption, FORGOTTEN},
-    election_timeouts, hash_check, health, leadership, leases, log_bound, membership, retention,
+    election_timeouts, hash_check, health, leadership, leases, log_bound, membership,
+    reclaimer::Reclaimer,
+    reserve::Reserve,
+    retention,
     versions::VersionLimit,
 };
 use crate::{
@@ -110,7 +113,7 @@ fn prepare(
 ) -> Result<Opened, Error> {
     let unusable = |error: io::Error| unusable(directory, &error);
     crate::disk::directory::create(directory).map_err(unusable)?;
-    space::wait_for_space(directory);
+    space::wait_for_space(directory, None);
     crate::disk::in_place::finish(directory).map_err(unusable)?;
     let log = disks.open_log(directory).map_err(unusable)?;
     let stored = identity::stored_identity(&log).map_err(unusable)?;
@@ -260,6 +263,7 @@ async fn start(
         read_indexes,
         batching,
         health: health::Health::default(),
+        reserve: Reserve::default(),
         corruption: Corruption::new(corrupt),
         topics: super::topics::Topics::default(),
         ready: tokio::sync::OnceCell::new(),
@@ -331,7 +335,10 @@ fn start_maintenance(inner: &Arc<Inner>, options: &Options, tasks: &Tasks) {
         TaskKind::vital("log's bound"),
         log_bound::run(inner.clone(), options.tuning.log_bytes, tasks.shutdown()),
     );
-
+    tasks.spawn_infallible(
+        TaskKind::vital("reclaimer"),
+        Reclaimer::new(inner.clone(), options).run(tasks.shutdown()),
+    );
     tasks.spawn_infallible(
         TaskKind::vital("hash check"),
         hash_check::run(inner.clone(), options.tuning.compare_every, tasks.shutdown()),

@@ -11,7 +11,7 @@ use kontiki_base::backoff::Backoff;
 use openraft::errors::ClientWriteError;
 use tokio::time::{Instant, timeout};
 
-use super::{Inner, batching::PendingProposal};
+use super::{Inner, batching::PendingProposal, reserve};
 use crate::{
     codec,
     command::{Command, Envelope, Proposal, Reply},
@@ -110,7 +110,7 @@ impl Inner {
 
     /// Proposes on this member, which should be the leader.
     async fn propose_locally(&self, proposal: Proposal) -> Attempt<Reply> {
-        if !self.has_space_for(&proposal) {
+        if !self.has_space_for(&proposal, Instant::now() + reserve::WAIT_MAX).await {
             return no_space();
         }
         let (pending, answer) = PendingProposal::new(proposal);
@@ -132,8 +132,9 @@ impl Inner {
         }
         let mut pending = Vec::with_capacity(proposals.len());
         let mut answers = Vec::with_capacity(proposals.len());
+        let deadline = Instant::now() + reserve::WAIT_MAX;
         for proposal in proposals {
-            let answer = self.has_space_for(&proposal).then(|| {
+            let answer = self.has_space_for(&proposal, deadline).await.then(|| {
                 let (one, answer) = PendingProposal::new(proposal);
                 pending.push(one);
                 answer

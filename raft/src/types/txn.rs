@@ -121,7 +121,40 @@ pub struct Txn {
     pub fence: Option<Fence>,
 }
 
+/// Why a transaction that replaces values may use the reserve of a full disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReserveUse {
+    /// It is a step of a deletion.
+    Deletion,
+    /// It keeps something going that a deletion may need.
+    Update,
+}
+
+impl ReserveUse {
+    /// The mark is a compare that always holds, so that members which do not know it apply the
+    /// transaction alike.
+    fn mark(self) -> Compare {
+        let key = match self {
+            ReserveUse::Deletion => "\0reserve/deletion",
+            ReserveUse::Update => "\0reserve/update",
+        };
+        let range = KeyRange::key(key);
+        Compare { range, relation: Relation::Less, target: Target::Version(u64::MAX) }
+    }
+}
+
 impl Txn {
+    /// Returns the same transaction, which a full disk accepts if it adds no key and little data.
+    pub fn using_reserve(mut self, purpose: ReserveUse) -> Txn {
+        self.compares.push(purpose.mark());
+        self
+    }
+
+    pub fn reserve_use(&self) -> Option<ReserveUse> {
+        let all = [ReserveUse::Deletion, ReserveUse::Update];
+        all.into_iter().find(|purpose| self.compares.contains(&purpose.mark()))
+    }
+
     /// Operations without a condition.
     pub fn from_ops(operations: impl Into<Vec<Op>>) -> Txn {
         Txn { success: operations.into(), ..Txn::default() }

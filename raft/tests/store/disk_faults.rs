@@ -1,20 +1,18 @@
-//! Tests of members with slow or full disks, and of members whose state differs.
+//! Tests of members with slow or failing disks, and of members whose state differs.
 
-use std::{fs, path::PathBuf, sync::Arc};
+use std::sync::Arc;
 
 use futures::future::join_all;
 use kontiki_base::CancellationToken;
-use kontiki_raft::Start;
-use tokio::process::Command;
 
 use crate::{
-    lab::{Directory, Lab, eventually},
+    lab::{Lab, eventually},
     pause::{check_counter, raise},
-    process::{Process, leader_first, three, write_options},
+    process::{Process, leader_first, three},
 };
 
 /// Waits until all members hold the same state, and returns the revision.
-async fn converge(members: &[Process]) -> u64 {
+pub(crate) async fn converge(members: &[Process]) -> u64 {
     let revision = members[0].number("index").await;
     for member in members {
         eventually("the same revision", async || member.number("revision").await >= revision).await;
@@ -210,119 +208,6 @@ async fn leader_with_a_hanging_disk_is_replaced() {
     let revision = converge(&members).await;
     let order = format!("hash {revision}");
     assert_eq!(members[2].must(&order).await, members[0].must(&order).await);
-}
-
-/// A member with a small file system for its data directory, in its own mount namespace.
-async fn start_on_small_disk(lab: &Lab, start: Start) -> Process {
-    let directory = Arc::new(Directory::new());
-    let mut options = lab.options("m1", directory.path().to_owned(), start);
-    options.tuning.disk_reserve = Some(24 << 20);
-    write_options(&options, directory.path());
-    fs::create_dir(directory.path().join("data")).unwrap();
-    let mut command = Command::new("unshare");
-    if !rustix::process::geteuid().is_root() {
-        command.args(["--user", "--map-root-user"]);
-    }
-    let mount = "mount -t tmpfs -o size=192m none \"$0\" && exec \"$@\"";
-    command
-        .args(["--mount", "--propagation", "private", "sh", "-c", mount])
-        .arg(directory.path().join("data"))
-        .arg(std::env::current_exe().unwrap());
-    let started = Process::open_with(directory.clone(), command, "").await;
-    started
-        .unwrap_or_else(|error| panic!("mounting a tmpfs needs root or user namespaces: {error}"))
-}
-
-/// A file that fills a member's disk, from outside of its namespace.
-fn filler(member: &Process) -> PathBuf {
-    let inside = member.directory.path().join("data/filler");
-    let outside = inside.strip_prefix("/").unwrap();
-    PathBuf::from(format!("/proc/{}/root", member.pid())).join(outside)
-}
-
-/// Fills the disk up to this many free bytes.
-fn leave(member: &Process, bytes: u64) {
-    let path = filler(member);
-    let _ = fs::remove_file(&path);
-    let disk = rustix::fs::statvfs(path.parent().unwrap()).unwrap();
-    let size = (disk.f_bavail * disk.f_frsize).saturating_sub(bytes);
-    fs::write(&path, vec![1; usize::try_from(size).unwrap()]).unwrap();
-}
-
-async fn ails(member: &Process, of: &str) {
-    eventually(of, async || member.must("alarms").await == of).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn full_disk_stops_only_puts_until_space_is_free() {
-    let lab = Lab::new();
-    let member = start_on_small_disk(&lab, Start::Bootstrap).await;
-    member.must("put a x").await;
-    leave(&member, 16 << 20);
-    ails(&member, "NoSpace").await;
-    let refused = member.tell("put b x").await.unwrap_err();
-    assert!(refused.contains("no majority of the voters has free disk space"), "{refused}");
-    assert_eq!(member.must("get a").await, "x 1");
-    let revision = member.must("delete a").await;
-    member.must(&format!("compact {revision}")).await;
-    assert_eq!(member.must("get a").await, "0 0");
-    assert_eq!(member.must("get b").await, "0 0", "a refused put has not happened");
-    fs::remove_file(filler(&member)).unwrap();
-    ails(&member, "").await;
-    member.must("put b x").await;
-    let said = member.said();
-    assert!(said.contains("the disk of the data folder is full space=Full available="), "{said}");
-    member.wait_for_log("puts are accepted again").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn member_with_a_full_disk_does_not_lead_or_block_the_others() {
-    let lab = Lab::new();
-    let first = start_on_small_disk(&lab, Start::Bootstrap).await;
-    let second = Process::start(&lab, "m2", Start::Join).await;
-    let third = Process::start(&lab, "m3", Start::Join).await;
-    first.add(&second).await;
-    first.add(&third).await;
-    let members = [first, second, third];
-    for member in &members {
-        eventually("three voters", async || member.number("voters").await == 3).await;
-        member.must("ready").await;
-    }
-    let full = &members[0];
-    eventually("it leads", async || {
-        full.must("leads").await == "true" || {
-            let _ = members[1].tell("transfer").await;
-            false
-        }
-    })
-    .await;
-    leave(full, 16 << 20);
-    let own = full.id.to_string();
-    eventually("another leader", async || {
-        let leader = members[1].must("leader").await;
-        leader != own && leader != "0"
-    })
-    .await;
-    assert!(full.said().contains("reason=its disk is full"), "{}", full.said());
-    // Puts succeed through every member; when the disk is almost full, the others continue without
-    // this one.
-    for (at, member) in members.iter().enumerate() {
-        member.must(&format!("put p{at} x")).await;
-    }
-    leave(full, 4 << 20);
-    eventually("it takes no more", async || full.said().contains("space=Critical")).await;
-    let before = full.number("revision").await;
-    for number in 0..20 {
-        members[1].must(&format!("fill q{number} 1000")).await;
-    }
-    assert!(full.number("revision").await < before + 20, "it took what it has no room for");
-    fs::remove_file(filler(full)).unwrap();
-    converge(&members[1..]).await;
-    ails(full, "").await;
-    let revision = members[1].number("index").await;
-    eventually("it catches up", async || full.number("revision").await >= revision).await;
-    let order = format!("hash {revision}");
-    assert_eq!(full.must(&order).await, members[1].must(&order).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -96,6 +96,15 @@ async fn obey(store: &Store, order: &str) -> Result<String, Error> {
             let value = "x".repeat(bytes.parse().unwrap());
             Ok(store.txn(put(key, &value)).await?.revision.to_string())
         }
+        ["noise", key, bytes] => {
+            let letters = (0..bytes.parse().unwrap()).map(|_: u32| rand::random_range('!'..='~'));
+            Ok(store.txn(put(key, &String::from_iter(letters))).await?.revision.to_string())
+        }
+        ["refill", key, bytes] => {
+            let txn = put(key, &"y".repeat(bytes.parse().unwrap()));
+            let txn = txn.using_reserve(kontiki_raft::ReserveUse::Deletion);
+            Ok(store.txn(txn).await?.revision.to_string())
+        }
         ["delete", key] => Ok(store.txn(crate::lab::delete(key)).await?.revision.to_string()),
         ["compact", revision] => store.compact(Revision(revision.parse().unwrap())).await.map(done),
         ["get", key] => get(store, key, Consistency::Linearizable).await,

@@ -6,15 +6,15 @@ use super::{
     Inner,
     decisions::{self, VoterHealth},
 };
-use crate::{
-    command::{Command, Proposal},
-    disk::SpaceLevel,
-    metrics,
-    peer::MemberHealth,
-    types::{MemberId, Op, Txn},
-};
+use crate::{disk::SpaceLevel, metrics, peer::MemberHealth, types::MemberId};
 
 impl Inner {
+    pub(super) fn wake_reclaimer(&self) {
+        if self.health.is_short_of_space() {
+            self.reserve.needs_room.notify_one();
+        }
+    }
+
     /// Decides whether this leader accepts puts.
     pub(super) fn decide_on_puts(
         &self,
@@ -23,6 +23,8 @@ impl Inner {
     ) {
         let accepts = decisions::accepts_puts(own, voters);
         metrics::health().takes_puts.set(i64::from(accepts));
+        let worst = voters.values().map(|voter| voter.health.space).max();
+        self.reserve.note_others(worst.filter(|_| !accepts).unwrap_or_default());
         let refused_before = self.health.refuses_puts.swap(!accepts, Ordering::Relaxed);
         if accepts && refused_before {
             tracing::info!("a majority of the voters has free disk space: puts are accepted again");
@@ -37,29 +39,4 @@ impl Inner {
             );
         }
     }
-
-    /// Whether this leader accepts the proposal with the disk space that there is.
-    pub(in crate::store) fn has_space_for(&self, proposal: &Proposal) -> bool {
-        if !self.health.refuses_puts.load(Ordering::Relaxed) {
-            return true;
-        }
-        proposal.open().is_ok_and(|envelope| !needs_space(&envelope.command))
-    }
-}
-
-/// Whether a command may store something new.
-fn needs_space(command: &Command) -> bool {
-    match command {
-        Command::Txn(txn) => puts(txn),
-        Command::LeaseGrant { .. } => true,
-        _ => false,
-    }
-}
-
-fn puts(txn: &Txn) -> bool {
-    txn.success.iter().chain(&txn.failure).any(|op| match op {
-        Op::Put(_) => true,
-        Op::Txn(nested) => puts(nested),
-        Op::Delete(_) | Op::Range(_) => false,
-    })
 }

@@ -108,6 +108,7 @@ impl Inner {
         database.api_bytes.set(bytes);
         database.bytes_in_use.set(bytes);
         if let Some(space) = space {
+            self.reserve.note_space(space, reserve, &self.state.db());
             let room = space.available.saturating_sub(space.reserve(reserve));
             database.quota_bytes.set(bytes.saturating_add_unsigned(room));
         }

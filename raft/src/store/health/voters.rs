@@ -1,6 +1,6 @@
 //! Asking the other voters for their health.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
 use tokio::time::timeout;
@@ -18,7 +18,7 @@ impl Inner {
     pub(super) async fn query_voters(&self, voters: &mut BTreeMap<MemberId, VoterHealth>) {
         let others = self.other_voters();
         voters.retain(|member, _| others.contains(member));
-        let accepts_puts = !self.health.refuses_puts.load(Ordering::Relaxed);
+        let accepts_puts = !self.health.refuses_puts();
         let timeout_factor = self.stall_detector.timeout_factor();
         let status = LeaderStatus { accepts_puts, timeout_factor };
         let requests = others.into_iter().map(|member| async move {
