@@ -195,7 +195,8 @@ impl Stage {
     /// Runs `work` while the worker's own disk has room for a database's writes, but not for its copy.
     pub fn with_full_disk<T>(&self, worker: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.disk(worker)?.open()?;
-        let script = "fallocate -l $(($(stat -f -c '%a * %S' $0) - (96 << 20))) $0/filler";
+        // Volumes leave a fortieth of the disk free, and copies a twentieth.
+        let script = "fallocate -l $(($(stat -f -c '%a * %S' $0) - (300 << 20))) $0/filler";
         self.host(worker)?.run(&["sh", "-c", script, LOCAL_VOLUMES])?;
         let value = work()?;
         fs::remove_file(self.host(worker)?.path(LOCAL_VOLUMES)?.join("filler"))?;

@@ -97,6 +97,7 @@ pub async fn monitor(context: Arc<Context>) {
         Box::pin(evictions.follow_thresholds()),
         Box::pin(limits::enforce(evictions)),
         Box::pin(full_disk::guard(evictions)),
+        Box::pin(full_disk::limit_volumes(evictions)),
         Box::pin(clean_up::follow(evictions)),
         Box::pin(evictions.growth.follow(&evictions.context)),
     );
@@ -195,9 +196,12 @@ impl Evictions {
             self.pending.lock().get(pod.uid()).is_none_or(|one| one.until > Instant::now())
         });
         let ranked = self.rank(met.threshold.signal, pods).await;
-        let Some((pod, usage)) = ranked.iter().find(|(_, usage)| usage.total > 0) else {
-            return false;
+        let helps = |(pod, usage): &&(Arc<Pod>, Usage)| {
+            let is_spared = is_disk_space(met.threshold.signal)
+                && full_disk::rests_on_local_volumes(self, pod, usage.total);
+            usage.total > 0 && !is_spared
         };
+        let Some((pod, usage)) = ranked.iter().find(helps) else { return false };
         let mut eviction = Eviction::under_pressure(message(met, pod, usage));
         if met.is_soft {
             let longest = self.context.options.eviction_max_pod_grace_period;
@@ -246,7 +250,7 @@ impl Evictions {
 
     async fn candidate(&self, signal: Signal, pod: Arc<Pod>) -> Candidate<(Arc<Pod>, Usage)> {
         let mut usage = usage::measure(&self.context, &pod, signal, Containers::All).await;
-        if signal.condition() == Condition::Disk && signal.resource() != "inodes" {
+        if is_disk_space(signal) {
             usage.total += self.growth.for_pod(&self.context, pod.uid());
         }
         let request =
@@ -280,6 +284,10 @@ impl Evictions {
             inbox.evict(eviction);
         }
     }
+}
+
+fn is_disk_space(signal: Signal) -> bool {
+    signal.condition() == Condition::Disk && signal.resource() != "inodes"
 }
 
 /// The message of Kubernetes for a pod that is evicted because of a threshold.

@@ -342,3 +342,43 @@ async fn volumes_that_no_container_uses_do_not_keep_a_pod_from_starting() {
     node.assert_nothing_left().await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn local_volume_stops_growing_before_its_disk_is_full() {
+    const DISK_MIB: u64 = 400;
+    let mut node = TestNode::start("full").await;
+    let directory = node.options().paths().local_volumes();
+    std::fs::create_dir_all(&directory).unwrap();
+    let options = CString::new(format!("size={DISK_MIB}m")).unwrap();
+    mount("small", &directory, "tmpfs", MountFlags::empty(), options.as_c_str()).unwrap();
+    let path = provision(&node, "pvc-1", "Filesystem");
+    let web = pod(&node, "default", "web", web("pvc-1"));
+    node.api.wait("the pod", |api| ready(api, &web)).await;
+    let image = format!("{}.img", path.display());
+    let device = host("losetup", &["--noheadings", "--output=NAME", "--associated", &image]);
+    let limit = format!("/sys/block/{}/queue/max_sectors_kb", &device.trim()["/dev/".len()..]);
+    let request_kib: u32 = std::fs::read_to_string(limit).unwrap().trim().parse().unwrap();
+    assert!(request_kib <= 64, "without direct I/O, a request has one page: {request_kib} KiB");
+
+    // The disk gets 2 MiB more than the 2.5 % that volumes leave.
+    let free_mib = |path: &Path| {
+        let disk = rustix::fs::statvfs(path).unwrap();
+        (disk.f_bavail * disk.f_frsize) >> 20
+    };
+    let filler = directory.join("filler");
+    let size = format!("{}M", free_mib(&directory) - DISK_MIB / 40 - 2);
+    host("fallocate", &["--length", &size, filler.to_str().unwrap()]);
+    node.eventually("the volume to show the disk's room", async || free_mib(&path) <= 3).await;
+    let file = path.join("large");
+    let error = std::fs::write(&file, vec![1; 8 << 20]).unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::StorageFull);
+    File::open(&file).unwrap().sync_all().unwrap();
+    assert!(free_mib(&directory) >= DISK_MIB / 80, "{} MiB are left", free_mib(&directory));
+
+    std::fs::remove_file(filler).unwrap();
+    node.eventually("the volume to have its room again", async || free_mib(&path) > 5).await;
+    delete(&node, &[&web]).await;
+    node.eventually("the volume to be unmounted", async || !path.exists()).await;
+    rustix::mount::unmount(&directory, rustix::mount::UnmountFlags::DETACH).unwrap();
+    node.stop().await;
+}

@@ -72,7 +72,7 @@ use kontiki_kubelet_runtime::Runtime;
 use local::sync::LocalVolumes;
 pub use local::{
     freeze::guard,
-    space::{Reserve, set_reserve},
+    space::{Reserve, set_reserve, usable as usable_space},
 };
 pub use mount_error::MountError;
 use payload::Tokens;

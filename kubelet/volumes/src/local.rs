@@ -15,8 +15,10 @@
 //! with [`image`]. Servers request copies of images in a [`session`].
 
 mod adoption;
+mod allowance;
 mod backup;
 mod copy;
+mod device;
 mod disk;
 pub(crate) mod freeze;
 pub(crate) mod image;

@@ -53,9 +53,7 @@ const USAGE_MIN: u64 = 1 << 20;
 /// Watches the disk of the data directory.
 pub(super) async fn guard(evictions: &Evictions) {
     let Options { data_dir, store_dir, eviction_hard, .. } = &evictions.context.options;
-    let device =
-        |path: &Path| path.ancestors().find_map(|path| path.metadata().ok()).map(|own| own.dev());
-    let has_store = store_dir.as_ref().is_some_and(|store| device(store) == device(data_dir));
+    let has_store = store_dir.as_ref().is_some_and(|store| share_disk(store, data_dir));
     let hard = eviction_hard.iter().find(|threshold| threshold.signal == SIGNAL);
     if !has_store && hard.is_none() {
         return;
@@ -98,6 +96,29 @@ pub(super) async fn guard(evictions: &Evictions) {
         }
         sleep(pause.clamp(CHECK_MIN, pause_max)).await;
     }
+}
+
+/// Stops local volumes from growing before pods have to be killed.
+pub(super) async fn limit_volumes(evictions: &Evictions) {
+    let options = &evictions.context.options;
+    let directory = options.paths().local_volumes();
+    let has_store = options.store_dir.as_ref().is_some_and(|store| share_disk(store, &directory));
+    let hard = options.eviction_hard.iter().copied().find(|threshold| threshold.signal == SIGNAL);
+    let hard = hard.filter(|_| share_disk(&options.data_dir, &directory));
+    let floor = move |capacity| volume_floor(capacity, has_store, hard.as_ref());
+    evictions.context.volumes.clone().limit_local_volumes(floor).await;
+}
+
+fn share_disk(one: &Path, other: &Path) -> bool {
+    let device =
+        |path: &Path| path.ancestors().find_map(|path| path.metadata().ok()).map(|own| own.dev());
+    device(one) == device(other)
+}
+
+/// Returns the bytes that local volumes must leave free: the minimum, and a margin for writes that
+/// are under way.
+fn volume_floor(capacity: u64, has_store: bool, hard: Option<&Threshold>) -> u64 {
+    minimum(capacity, has_store, hard) + (capacity / 40).min(512 << 20)
 }
 
 /// Returns the bytes that pods must leave free. If a store shares the disk, this is twice the
@@ -187,6 +208,17 @@ fn number_needed(usages: impl Iterator<Item = u64>, mut missing: u64) -> usize {
 
 /// Whether a pod can write to volumes that may be on this disk, and that an eviction does not free.
 pub(super) fn has_unmeasured_volumes(pod: &Pod) -> bool {
+    lasting_volumes(pod) > 0
+}
+
+/// Whether evicting a pod would neither free space nor stop a writer. It could run on no other node.
+pub(super) fn rests_on_local_volumes(evictions: &Evictions, pod: &Pod, usage: u64) -> bool {
+    let local = evictions.context.volumes.writable_local_files(pod.uid()).len();
+    usage < USAGE_MIN && local > 0 && local >= lasting_volumes(pod)
+}
+
+/// Counts the claims and hostPaths that a pod can write to.
+fn lasting_volumes(pod: &Pod) -> usize {
     let is_writable = |name: &str| {
         let containers = pod.init_containers().iter().chain(&pod.pod_spec().containers);
         containers.into_iter().any(|one| {
@@ -197,10 +229,11 @@ pub(super) fn has_unmeasured_volumes(pod: &Pod) -> bool {
                 || one.volume_devices.iter().flatten().any(|device| device.name == name)
         })
     };
-    pod.pod_spec().volumes.iter().flatten().any(|volume| {
+    let volumes = pod.pod_spec().volumes.iter().flatten().filter(|volume| {
         let is_claim = volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
         (is_claim || volume.host_path.is_some()) && is_writable(&volume.name)
-    })
+    });
+    volumes.count()
 }
 
 #[cfg(test)]
@@ -217,6 +250,7 @@ mod tests {
             (1 << 40, false, Some(&hard), 512 << 20),
         ] {
             assert_eq!(minimum(capacity, has_store, hard), expected);
+            assert!(volume_floor(capacity, has_store, hard) > expected);
         }
     }
 

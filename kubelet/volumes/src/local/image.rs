@@ -18,7 +18,10 @@ use rustix::{
 };
 
 use self::e2fsprogs::{FEATURES, Failure};
-use super::mounted::Mounted;
+use super::{
+    device::{self, Device},
+    mounted::Mounted,
+};
 use crate::{Error, filesystem, in_background, program};
 
 /// The timeout for `mkfs.ext4`, `losetup` and `mount`. `e2fsck` and `resize2fs` run without a
@@ -36,6 +39,9 @@ pub(super) const TEMPORARY_MOUNT: &str = "mount";
 /// The most that a fully grown ext4 can be smaller than its device. ext4 leaves the end unused if
 /// it is too small for a block group.
 const UNUSED_MAX: u64 = 16 << 20;
+/// From this size on, blocks are whole pages, so that no request reaches into two pages of the image.
+/// A smaller file system would lose much of its room to the larger journal.
+const PAGE_BLOCKS_FROM: u64 = 32 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Image {
@@ -54,7 +60,11 @@ impl Image {
         let file = next.clone();
         in_background(move || create_sparse(&file, size)).await?;
         if self.mount_point.is_some() {
-            program::run("mkfs.ext4", &format_arguments(&next), LIMIT).await?;
+            let mut arguments = format_arguments(&next);
+            if size >= PAGE_BLOCKS_FROM {
+                arguments.splice(..0, ["-b", "4096"].map(OsString::from));
+            }
+            program::run("mkfs.ext4", &arguments, LIMIT).await?;
         }
         let file = self.file.clone();
         Ok(in_background(move || {
@@ -70,10 +80,13 @@ impl Image {
         if let Some(mount_point) = &self.mount_point
             && self.is_mounted(mount_point).await?
         {
-            return self.device().await?.ok_or_else(|| Error::ForeignMount {
+            let device = self.device().await?.ok_or_else(|| Error::ForeignMount {
                 mount_point: mount_point.to_owned(),
                 file: self.file.to_owned(),
-            });
+            })?;
+            // An earlier release may have attached it.
+            self.limit(&device).await;
+            return Ok(device);
         }
         let device = self.attach_device().await?;
         if let Some(mount_point) = &self.mount_point {
@@ -88,6 +101,7 @@ impl Image {
         self.run_mount(&self.file, mount_point, "loop").await?;
         if let Some(device) = self.device().await? {
             self.prefer_direct_io(&device).await;
+            self.limit(&device).await;
         }
         Ok(())
     }
@@ -99,21 +113,35 @@ impl Image {
         let output = program::run("losetup", &arguments, LIMIT).await?;
         let device = PathBuf::from(output.trim());
         self.prefer_direct_io(&device).await;
+        self.limit(&device).await;
         Ok(device)
     }
 
-    /// Through the page cache, Linux 6.12 reports a write as successful of which a full disk has
-    /// taken only a part. File systems with checksums keep the cache: a volume may change a page
-    /// during its write, and the block would then be unreadable.
     async fn prefer_direct_io(&self, device: &Path) {
         let file = self.file.clone();
-        let kind = in_background(move || Ok(rustix::fs::statfs(&file)?.f_type)).await;
-        if !kind.is_ok_and(|kind| WITHOUT_CHECKSUMS.contains(&kind)) {
+        if !in_background(move || Ok(device::allows_direct_io(&file))).await.unwrap_or(false) {
             return;
         }
         let arguments = [OsString::from("--direct-io=on"), device.into()];
         if let Err(error) = program::run("losetup", &arguments, LIMIT).await {
             tracing::info!("{} is written without direct I/O: {error}", self.file.display());
+        }
+    }
+
+    /// Prepares the device for a full disk. A failure does not keep the volume from being used.
+    async fn limit(&self, device: &Path) {
+        let device = Device::at(device);
+        let is_block = self.mount_point.is_none();
+        let limited = in_background(move || {
+            // The pages of a file system are limited only while its disk is short of room.
+            if is_block {
+                device.limit_dirty_pages(true);
+            }
+            device.prevent_partial_writes()
+        });
+        if let Err(error) = limited.await {
+            let file = self.file.display();
+            tracing::warn!("a full disk can lose writes to {file}; make /sys writable: {error}");
         }
     }
 
@@ -217,16 +245,20 @@ impl Image {
 
     /// Unmounts and detaches the image. Fails while it is used.
     pub(crate) async fn detach(&self) -> Result<(), Error> {
+        let former = self.device().await?;
         if let Some(mount_point) = self.mount_point.clone() {
             in_background(move || filesystem::unmount_unused(&mount_point)).await?;
         }
-        let Some(device) = self.device().await? else { return Ok(()) };
-        let detached =
-            program::run("losetup", &["--detach".into(), device.into_os_string()], LIMIT).await;
-        // The kernel may have detached the device in the meantime.
-        if detached.is_err() && self.device().await?.is_some() {
-            detached?;
+        let Some(former) = former else { return Ok(()) };
+        if let Some(device) = self.device().await? {
+            let detached =
+                program::run("losetup", &["--detach".into(), device.into_os_string()], LIMIT).await;
+            // The kernel may have detached the device in the meantime.
+            if detached.is_err() && self.device().await?.is_some() {
+                detached?;
+            }
         }
+        tokio::task::spawn_blocking(move || Device::at(&former).release()).await?;
         Ok(())
     }
 

@@ -30,11 +30,15 @@ pub fn set_reserve(reserve: Reserve) {
 }
 
 /// Returns the bytes that can be used without evicting pods. Blocks the thread.
-pub(crate) fn usable(directory: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(directory)?;
-    let [capacity, free] = [disk.f_blocks, disk.f_bavail].map(|n| n.saturating_mul(disk.f_frsize));
+pub fn usable(directory: &Path) -> io::Result<u64> {
+    let [capacity, free] = capacity_and_free(directory)?;
     let threshold = RESERVE.get().map_or(0, |reserve| reserve(capacity));
     Ok(room(capacity, free, threshold))
+}
+
+pub(super) fn capacity_and_free(directory: &Path) -> io::Result<[u64; 2]> {
+    let disk = rustix::fs::statvfs(directory)?;
+    Ok([disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize)))
 }
 
 /// Fails unless the disk has room for `more` bytes. Blocks the thread.
