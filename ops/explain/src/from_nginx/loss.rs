@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
+use kontiki_command::output::Output;
 
 /// A restriction that the new classes cannot keep.
 #[derive(Debug)]
@@ -23,14 +24,15 @@ impl Loss {
     }
 }
 
+/// Prints the losses that are not accepted, and fails if there is one.
 pub(super) fn require_accepted(losses: &[Loss], accepted: &[String]) -> Result<()> {
-    let open = losses.iter().filter(|loss| !accepted.contains(&loss.name));
-    let lines: String = open.map(|loss| format!("  - {}\n", loss.line())).collect();
+    let open: Vec<&Loss> = losses.iter().filter(|loss| !accepted.contains(&loss.name)).collect();
+    open.iter().for_each(|loss| Output.note(&loss.line()));
     let names: BTreeSet<&str> = losses.iter().map(|loss| loss.name.as_str()).collect();
     ensure!(
-        lines.is_empty(),
-        "no class was written, because these restrictions would end:\n{lines}\
-         replace them, or run the command with --accept {}",
+        open.is_empty(),
+        "no class was written, because the restrictions above would end; replace them, or run the \
+         command with --accept {}",
         Vec::from_iter(names).join(",")
     );
     Ok(())
@@ -47,10 +49,7 @@ mod tests {
             require_accepted(&losses, &Vec::from_iter(names.iter().map(|name| (*name).to_owned())))
         };
         accept(&["plugins", "watch-namespace"]).unwrap();
-        expect_test::expect![[r"
-            no class was written, because these restrictions would end:
-              - watch-namespace: ends
-            replace them, or run the command with --accept plugins,watch-namespace"]]
-        .assert_eq(&accept(&["plugins", "all"]).unwrap_err().to_string());
+        let refusal = accept(&["plugins", "all"]).unwrap_err().to_string();
+        assert!(refusal.ends_with("--accept plugins,watch-namespace"), "{refusal}");
     }
 }

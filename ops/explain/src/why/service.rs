@@ -1,6 +1,7 @@
 //! Why a Service has no endpoints, or no address of a load balancer.
 
-use kontiki_api::{dns_service, meta};
+use ipnet::IpNet;
+use kontiki_api::{Object, dns_service, k8s_openapi::api::core::v1::Service, load_balancer, meta};
 use kontiki_command::{
     object::{is_true, items, ready_endpoints, selector_text, text},
     render::count,
@@ -54,12 +55,24 @@ pub(super) fn explain(facts: &Facts, service: &Value) -> Explanation {
         let details = conditions.chain(facts.warnings(service));
         causes.push(Cause::new("its load balancer has no address", remedy).with(details));
     }
+    if spec["type"] == "LoadBalancer" {
+        causes.extend(unreadable_range(service));
+    }
     let state = match ready {
         None => "has an unknown number of endpoints".to_owned(),
         Some(0) => "has no ready endpoints".to_owned(),
         Some(ready) => format!("has {}", count(ready, "ready endpoint")),
     };
     Explanation::new(state, causes)
+}
+
+fn unreadable_range(service: &Value) -> Option<Cause> {
+    let typed = Service::read(service).ok()?;
+    let entry = load_balancer::source_ranges::<IpNet>(&typed).err()?;
+    Some(Cause::new(
+        format!("its load balancer admits nobody, because {entry:?} is no range"),
+        format!("write ranges like 10.0.0.0/8 in {}", load_balancer::SOURCE_RANGES_ANNOTATION),
+    ))
 }
 
 fn pod_causes(facts: &Facts, service: &Value, selector: &str, ready: Option<usize>) -> Vec<Cause> {

@@ -325,6 +325,11 @@ fn services_nodes_deletions_and_other_kinds_are_explained() {
             " | it has no selector... | its load balancer has no address",
         ),
         (
+            &["is: Service/s, spec: {type: LoadBalancer}, metadata: {annotations: \
+               {service.beta.kubernetes.io/load-balancer-source-ranges: office}}"],
+            r#" | it has no selector... | its load balancer has no address... | its load balancer admits nobody, because "office" is no"#,
+        ),
+        (
             &[
                 "is: Service/s",
                 "is: EndpointSlice/e, addressType: IPv4, endpoints: [{}, {conditions: {ready: false}}]",
