@@ -1,13 +1,14 @@
 //! `kontiki upgrade`: moves servers and agents to the binary that is installed on their hosts.
 //!
-//! It holds the [`lock`], asks the hosts of the [`cluster`] what they have, makes a [`plan`], and
-//! takes its [`steps`] while it checks the cluster's [`health`]. Hosts keep all state, so another
-//! command can go on where this one has ended.
+//! It holds the [`lock`], asks the hosts of the [`cluster`] what they have, makes a [`plan`], runs the
+//! [`preflight`], and takes its [`steps`] while it checks the cluster's [`health`]. Hosts keep all
+//! state, so another command can go on where this one has ended.
 
 mod cluster;
 mod health;
 mod lock;
 mod plan;
+mod preflight;
 mod steps;
 
 use std::{process::ExitCode, time::Duration};
@@ -51,6 +52,9 @@ pub struct Arguments {
     /// Go on although pods of a restarted node fail
     #[arg(long)]
     ignore_pods: bool,
+    /// Objects that the new release may stop, by the names that a refusal gives
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    accept: Vec<String>,
     #[command(subcommand)]
     internal: Option<Internal>,
 }
@@ -108,6 +112,9 @@ async fn upgrade(cluster: &Cluster<'_>, arguments: &Arguments) -> Result<()> {
         Output.note(&note);
     }
     plan.check_servers()?;
+    if let Some(release) = plan.upgraded_release() {
+        preflight::run(cluster.client, &release, &arguments.accept).await?;
+    }
     if arguments.dry_run {
         return plan.check_binaries();
     }

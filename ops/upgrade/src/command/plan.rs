@@ -166,6 +166,19 @@ impl Plan {
         notes
     }
 
+    /// The numbers of the oldest release that a server runs, if hosts get a new binary.
+    pub(super) fn upgraded_release(&self) -> Option<Vec<u32>> {
+        if self.direction == Direction::Back || self.moves().next().is_none() {
+            return None;
+        }
+        let numbers = |release: &str| {
+            let parts = release.split(|letter: char| !letter.is_ascii_digit());
+            parts.map_while(|part| part.parse().ok()).collect()
+        };
+        let servers = self.states().filter(|(host, _)| host.role == Role::Server);
+        servers.map(|(_, state)| numbers(&state.running.release)).min()
+    }
+
     /// Fails if a server takes no orders, or cannot go back.
     pub(super) fn check_servers(&self) -> Result<()> {
         self.check_answers(Role::Server, "nothing was restarted")?;

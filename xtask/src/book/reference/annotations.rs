@@ -18,16 +18,21 @@ const FOR_USERS: &[Row] = &[
     ["acme", "Ingress, Gateway, ListenerSet", "you", "With `true`, the object gets its certificates from the authority of `--acme`.", "network/certificates.md"],
     ["addresses", "IngressClass", "you", "Ranges of the nodes' addresses; the class is served only at these.", "network/ingress.md"],
     ["after-backup", "Pod", "you", "A command, as a JSON array, that runs after the pod's volumes are copied for a backup.", "operate/backup.md"],
+    ["allowlist-source-range", "Ingress, IngressClass, HTTPRoute, GRPCRoute", "you", "Only clients in these ranges are served.", "network/ingress-access.md"],
     ["backup", "PersistentVolumeClaim", "you", "With `false`, backups leave out the data of this claim.", "operate/backup.md"],
     ["backup-container", "Pod", "you", "The container in which the commands of a backup run, if it is not the first.", "operate/backup.md"],
     ["before-backup", "Pod", "you", "A command, as a JSON array, that runs before the pod's volumes are copied for a backup.", "operate/backup.md"],
+    ["denylist-source-range", "Ingress, IngressClass, HTTPRoute, GRPCRoute", "you", "Clients in these ranges get 403.", "network/ingress-access.md"],
     ["early-eviction", "Pod, Deployment", "you", "With any value but `true`, pods of a lost machine get Kubernetes' times.", "failures/failover.md"],
     ["fencing", "Pod", "you", "With `true`, the pod is stopped and replaced when its node loses the servers.", "failures/fencing.md"],
+    ["force-ssl-redirect", "Ingress, IngressClass", "you", "With `true`, HTTP is redirected to HTTPS even without `tls`.", "network/ingress.md"],
     ["load-balancer-ips", "Service", "you; for a Gateway's Service, the servers", "The addresses that the Service asks for from the pool, separated by commas.", "network/services.md"],
     ["node-groups", "IngressClass", "you", "Values of the label `node-role.kubernetes.io/ingress`; only these nodes serve the class.", "network/ingress.md"],
+    ["proxy-request-buffering", "Ingress, IngressClass, HTTPRoute", "you", "With `off`, uploads without a length are streamed.", "network/ingress.md"],
     ["prune", "an object in the folder of manifests", "you", "With `true`, the object is deleted when no file has it any more. With `false`, it always stays.", "workloads/manifests.md"],
     ["respread", "Pod, Deployment", "you", "With any value but `true`, pods do not move to a node that has returned.", "failures/failover.md"],
     ["rollback-on-failure", "Deployment", "you", "With `true`, a failed rollout is undone.", "failures/rollouts.md"],
+    ["whitelist-source-range", "Ingress, IngressClass, HTTPRoute, GRPCRoute", "you", "The older name of `allowlist-source-range`.", "network/ingress-access.md"],
 ];
 
 #[rustfmt::skip]

@@ -109,3 +109,15 @@ fn plans_that_would_do_harm_are_refused() {
         assert!(error.to_string().contains(reason), "{error}");
     }
 }
+
+#[test]
+fn only_an_upgrade_has_a_release_to_check_from() {
+    for (direction, hosts, expected) in [
+        (Direction::Forward, "s1 runs=10 next=11\ns2 runs=9 next=11", Some(vec![0, 9])),
+        (Direction::Forward, "s1 runs=2\nw1 runs=1 next=2", Some(vec![0, 2])),
+        (Direction::Forward, "s1 runs=1", None),
+        (Direction::Back, "s1 runs=2 previous=1", None),
+    ] {
+        assert_eq!(plan(direction, hosts).upgraded_release(), expected, "{hosts}");
+    }
+}
