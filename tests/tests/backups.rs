@@ -5,6 +5,7 @@ mod directory;
 mod doctor;
 mod encryption;
 mod histories;
+mod local;
 mod node;
 mod recovery;
 mod s3;
@@ -26,6 +27,14 @@ use kontiki_tests::{eventually, server::Server};
 
 const LAST_SUCCESS: &str = "kontiki_backup_last_success_timestamp_seconds";
 const FAILURES: &str = "kontiki_backup_failures_total";
+
+/// The flags with which only `--backup-retention` keeps backups, also across a full hour.
+const NO_TIERS: [&str; 4] = [
+    "--backup-keep-hourly=0",
+    "--backup-keep-daily=0",
+    "--backup-keep-weekly=0",
+    "--backup-keep-monthly=0",
+];
 
 /// A helper process that prints one line when it is ready. It is killed when this is dropped.
 struct Helper(Child);

@@ -87,8 +87,13 @@ fn check_finds_damage_and_the_next_backup_is_whole() -> Result<()> {
 
 #[test]
 fn a_folder_keeps_the_last_backups_and_one_claim_goes_back_in_time() -> Result<()> {
-    let flags =
-        |bucket: &Bucket| format!("--backup-dir={} --backup-retention=2", bucket.path("objects"));
+    let flags = |bucket: &Bucket| {
+        format!(
+            "--backup-dir={} --backup-retention=2 --backup-keep-hourly=0 --backup-keep-daily=0 \
+             --backup-keep-weekly=0 --backup-keep-monthly=0 --backup-keep-deleted=0s",
+            bucket.path("objects")
+        )
+    };
     Stage::start_with(&product()?, 3, Disks::Own, flags)?.run(|stage| {
         let database = &Database::create(stage, "shop", 1)?;
         let [expired, kept, last] = [take(database)?, take(database)?, take(database)?];

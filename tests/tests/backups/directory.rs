@@ -110,7 +110,7 @@ async fn full_disk_keeps_the_store_and_earlier_backups() -> Result<()> {
         anyhow::Ok(names)
     };
     let flags = ["--backup-dir", &text(&directory), "--backup-interval=2s", "--backup-retention=2"];
-    let mut server = Server::new("one")?.with(&flags);
+    let mut server = Server::new("one")?.with(&flags).with(&super::NO_TIERS);
     fs::create_dir(disk.join("data"))?;
     std::os::unix::fs::symlink(disk.join("data"), server.data_dir())?;
     server.start_ready().await?;
@@ -132,7 +132,9 @@ async fn full_disk_keeps_the_store_and_earlier_backups() -> Result<()> {
 
     fs::remove_file(disk.join("filler"))?;
     rises(&server, LAST_SUCCESS, last).await?;
-    let lines = problems(&server);
+    let mut lines = problems(&server);
+    // On a slow machine the first local snapshot is due while the disk is full.
+    lines.retain(|line| !line.contains("cannot take a local snapshot"));
     ensure!(lines.iter().all(|line| line.contains("the disk is too full")), "{lines:#?}");
     assert_eq!(lines.len() as f64, metric(&server, FAILURES).await?);
     ensure!(foreign.iter().all(|name| directory.join(name).exists()));

@@ -4,10 +4,10 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use kontiki_json::json;
-use kontiki_tests::command::run_kontiki;
+use kontiki_tests::{command::run_kontiki, server::Server};
 
 use super::{
-    doctor, problems,
+    problems,
     site::{Folder, Site},
     text,
 };
@@ -19,7 +19,7 @@ const NOTE: &str = "/api/v1/namespaces/default/configmaps/note";
 #[tokio::test(flavor = "multi_thread")]
 async fn an_encrypted_state_shows_nothing_and_comes_back_in_every_way() -> Result<()> {
     let folder = Folder::new()?;
-    let mut site = Site::start(folder.server("one", &["--backup-encrypt-state"])?).await?;
+    let mut site = Site::start(folder.server("one", &[])?).await?;
     site.claim("data", b"saved").await?;
     let note = json!({"metadata": {"name": "note"}, "data": {"text": SETTING}});
     site.create("/api/v1/namespaces/default/configmaps", &note).await?;
@@ -57,15 +57,36 @@ async fn an_encrypted_state_shows_nothing_and_comes_back_in_every_way() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_written_that_an_earlier_server_could_not_read() -> Result<()> {
+async fn a_passphrase_that_comes_later_takes_volumes_and_closes_all_files() -> Result<()> {
     let folder = Folder::new()?;
-    let mut server = folder.server("one", &["--backup-encrypt-state", "--cluster-version=5"])?;
+    let server = Server::new("one")?.with(&["--node-monitor-grace-period=1h"]);
+    let site = Site::start(server.with(&["--backup-dir", &text(&folder.backups())])).await?;
+    site.claim("data", b"saved").await?;
+    let note = json!({"metadata": {"name": "note"}, "data": {"text": SETTING}});
+    site.create("/api/v1/namespaces/default/configmaps", &note).await?;
+    let refusal = site.run("backup now")?.failure()?;
+    ensure!(refusal.contains("default/data is saved only if"), "{refusal}");
+
+    let Site { mut server, node } = site;
+    server.kill()?;
+    let passphrase = format!("--passphrase-file={}", text(&folder.passphrase()));
+    let offline = folder.path("offline");
+    let data = format!("--data-dir={}", text(&server.data_dir()));
+    run_kontiki(&["snapshot", "save", &text(&offline), "--offline", &data, &passphrase])?
+        .success()?;
+    let mut server = server.with(&["--backup-passphrase-file", &text(&folder.passphrase())]);
     server.start_ready().await?;
-    let report = doctor::report(&server)?;
-    ensure!(report.contains("--backup-encrypt-state needs a later cluster version"), "{report}");
-    let refusal = server.kontiki(&["backup", "now"])?.failure()?;
-    ensure!(refusal.contains("needs cluster version 6"), "{refusal}");
-    let list = server.kontiki(&["backup", "list"])?.success()?;
-    ensure!(!list.contains(".backup"), "{list}");
+    let site = Site { server, node };
+    let printed = site.run("backup now")?.success()?;
+    ensure!(printed.contains("state and 1 volume"), "{printed}");
+    let online = folder.path("online");
+    site.run(&format!("snapshot save {} {passphrase}", text(&online)))?.success()?;
+    for file in [folder.backups().join(site.last_backup().await?), online, offline] {
+        ensure!(!String::from_utf8_lossy(&fs::read(&file)?).contains(SETTING));
+        let data = format!("--data-dir={}", text(&folder.path("copy")));
+        let refusal =
+            run_kontiki(&["snapshot", "restore", &text(&file), &data, "--new-keys"])?.failure()?;
+        ensure!(refusal.contains("the backup is encrypted"), "{refusal}");
+    }
     Ok(())
 }

@@ -116,7 +116,8 @@ impl S3 {
         Ok(Server::new("one")?
             .with(&["--backup-s3-endpoint", endpoint, "--backup-s3-region", REGION])
             .with(&["--backup-s3-bucket=bucket", "--backup-s3-prefix", PREFIX])
-            .with(&["--backup-s3-ca-file", &text(&self.path("ca.crt")), "--backup-retention=1"]))
+            .with(&["--backup-s3-ca-file", &text(&self.path("ca.crt")), "--backup-retention=1"])
+            .with(&super::NO_TIERS))
     }
 
     /// Checks the signatures of all requests so far against botocore's. The requests must include
@@ -222,7 +223,7 @@ async fn an_encrypted_state_reaches_a_server_with_a_self_signed_certificate() ->
     s3.write_credentials(SECRETS[1])?;
     fs::write(s3.path("passphrase"), "correct horse")?;
     let passphrase = format!("--backup-passphrase-file={}", text(&s3.path("passphrase")));
-    let mut server = s3.server()?.with(&[&passphrase, "--backup-encrypt-state"]);
+    let mut server = s3.server()?.with(&[&passphrase]);
     server.start_ready().await?;
     rises(&server, LAST_SUCCESS, 0.0).await?;
     ensure!(problems(&server).is_empty(), "{:#?}", problems(&server));

@@ -15,7 +15,7 @@ use kontiki_tests::{
 };
 use tempfile::TempDir;
 
-use super::{node::Node, text};
+use super::{NO_TIERS, node::Node, text};
 
 /// A folder for backups, and the file with their passphrase.
 pub(super) struct Folder(TempDir);
@@ -45,6 +45,7 @@ impl Folder {
             .with(&["--backup-passphrase-file", &text(&self.passphrase())])
             // The stand-in node renews no Lease, but has to stay ready.
             .with(&["--node-monitor-grace-period=1h"])
+            .with(&NO_TIERS)
             .with(flags))
     }
 

@@ -19,6 +19,7 @@ use super::{
 };
 
 const NO_TURNS: &str = "--backup-verify-budget=0";
+const NO_DELETED: &str = "--backup-keep-deleted=0s";
 
 fn noise() -> Vec<u8> {
     let mut bytes = vec![0; 200_000];
@@ -99,7 +100,8 @@ async fn damage_begins_a_new_repository_and_a_damaged_restore_ends() -> Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn finding_damage_costs_no_backup() -> Result<()> {
     let folder = Folder::new()?;
-    let site = Site::start(folder.server("one", &["--backup-retention=2", NO_TURNS])?).await?;
+    let site =
+        Site::start(folder.server("one", &["--backup-retention=2", NO_DELETED, NO_TURNS])?).await?;
     let volumes = [site.claim("a", &noise()).await?, site.claim("b", &noise()).await?];
     let history = [site.back_up().await?, site.back_up().await?];
     let kept = || history.each_ref().map(|name| folder.backups().join(name).exists());
@@ -251,7 +253,8 @@ async fn a_lost_catalog_is_reported_and_no_other_takes_its_place() -> Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_with_a_lost_catalog_stays_until_a_person_deletes_it() -> Result<()> {
     let folder = Folder::new()?;
-    let mut site = Site::start(folder.server("one", &[NO_TURNS, "--backup-retention=2"])?).await?;
+    let mut site =
+        Site::start(folder.server("one", &[NO_TURNS, NO_DELETED, "--backup-retention=2"])?).await?;
     let volume = site.claim("data", b"earlier").await?;
     site.back_up().await?;
     fs::write(site.node.image(&volume), "newest")?;
@@ -485,7 +488,8 @@ async fn a_namespace_comes_from_a_file_but_not_from_the_time_of_its_deletion() -
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_from_an_older_disk_takes_no_backup_below_its_abandoned_ones() -> Result<()> {
     let folder = Folder::new()?;
-    let mut site = Site::start(folder.server("one", &["--backup-retention=3"])?).await?;
+    let mut site =
+        Site::start(folder.server("one", &["--backup-retention=3", NO_DELETED])?).await?;
     site.claim("data", b"precious").await?;
     site.back_up().await?;
     site.delete_claim("data").await?;
@@ -524,7 +528,8 @@ async fn a_server_from_an_older_disk_takes_no_backup_below_its_abandoned_ones() 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_backup_is_recovered_only_by_its_name() -> Result<()> {
     let folder = Folder::new()?;
-    let original = Site::start(folder.server("one", &["--backup-retention=1"])?).await?;
+    let original =
+        Site::start(folder.server("one", &["--backup-retention=1", NO_DELETED])?).await?;
     let volume = original.claim("data", b"january").await?;
     original.run("backup now --pin")?.success()?;
     let january = original.last_backup().await?;

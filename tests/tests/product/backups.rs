@@ -40,7 +40,8 @@ async fn restored_cluster_has_its_objects_and_keys() -> Result<()> {
     create(&server, "later")?;
     let again = server.kontiki(&save)?.failure()?;
     ensure!(again.contains("exists already"), "{again}");
-    let status = run_kontiki(&["snapshot", "status", text(&backup)?])?.success()?;
+    let status = ["snapshot", "status", text(&backup)?];
+    let status = run_kontiki(&[status.as_slice(), &with].concat())?.success()?;
     ensure!(status.contains("Cluster keys:") && status.contains("encrypted"), "{status}");
     let old = server.token("server").await?;
     let old_agent = server.token("agent").await?;
@@ -52,7 +53,7 @@ async fn restored_cluster_has_its_objects_and_keys() -> Result<()> {
     let restore =
         ["snapshot", "restore", text(&backup)?, "--node-name", "one", "--data-dir", text(&data)?];
     let locked = run_kontiki(&restore)?.failure()?;
-    ensure!(locked.contains("give --passphrase-file"), "{locked}");
+    ensure!(locked.contains("with --passphrase-file"), "{locked}");
     run_kontiki(&[restore.as_slice(), &with].concat())?.success()?;
     server.start_ready().await?;
     let found = config_maps(&server)?;

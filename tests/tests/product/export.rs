@@ -105,7 +105,7 @@ fn exports_a_backup(server: &Server, directory: &Path) -> Result<()> {
     server.kontiki(&[&["snapshot", "save", text(backup)?], &with[..]].concat())?.success()?;
     let export = ["export", text(sealed)?, "--backup", text(backup)?, "--data-dir", text(none)?];
     let locked = run_kontiki(&[&export[..], &["--unencrypted"]].concat())?.failure()?;
-    ensure!(locked.contains("give --passphrase-file"), "{locked}");
+    ensure!(locked.contains("with --passphrase-file"), "{locked}");
     run_kontiki(&[&export, &with[..]].concat())?.success()?;
     ensure!(fs::read_dir(sealed)?.count() == 1 && sealed.join("export.sealed").exists());
     let open = ["export", text(opened)?, "--open", text(sealed)?];

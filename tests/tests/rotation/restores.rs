@@ -34,8 +34,8 @@ pub(crate) fn restore(backup: &str, flags: &[&str]) -> Result<(Server, String)> 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_are_restored_with_the_keys_or_say_what_they_need() -> Result<()> {
     let directory = tempfile::tempdir()?;
-    let [plain, encrypted, passphrase, policy, audit] =
-        ["plain", "encrypted", "passphrase", "policy", "audit"]
+    let [plain, keyless, encrypted, passphrase, policy, audit] =
+        ["plain", "keyless", "encrypted", "passphrase", "policy", "audit"]
             .map(|name| text(directory.path(), name));
     std::fs::write(&passphrase, "correct horse battery\n")?;
     std::fs::write(&policy, AUDIT_POLICY)?;
@@ -47,7 +47,7 @@ async fn backups_are_restored_with_the_keys_or_say_what_they_need() -> Result<()
     rotate(&server, &["ca", "--retire"])?;
     server.kontiki(&["snapshot", "save", &plain])?.success()?;
     rotate(&server, &["encryption-key"])?;
-    let saved = server.kontiki(&["snapshot", "save", &text(directory.path(), "keyless")])?;
+    let saved = server.kontiki(&["snapshot", "save", &keyless])?;
     ensure!(saved.stderr.contains("are lost without a copy"), "{}", saved.stderr);
     let with_passphrase = ["--passphrase-file", &passphrase];
     server
@@ -73,7 +73,7 @@ async fn backups_are_restored_with_the_keys_or_say_what_they_need() -> Result<()
     check_secrets(&restored).await?;
     ensure!(notes.is_empty(), "{notes}");
 
-    let (restored, notes) = restore(&encrypted, &["--new-keys"])?;
+    let (restored, notes) = restore(&keyless, &["--new-keys"])?;
     let refusal = command::run(restored.command()?, None)?.failure()?;
     for printed in [notes, refusal] {
         ensure!(printed.contains("the keys in the `pki` folder do not decrypt them"), "{printed}");

@@ -119,6 +119,7 @@ async fn back_up_and_restore(store: &Store, uploads: Uploads) -> Result<()> {
     let mut server = Server::new("one")?
         .with(&flags.iter().map(String::as_str).collect::<Vec<_>>())
         .with(&["--backup-retention=1"])
+        .with(&crate::backups::NO_TIERS)
         .with_variables(&store.variables);
     server.start_ready().await?;
     rises(&server, LAST_SUCCESS, 0.0).await?;
