@@ -138,6 +138,7 @@ async fn run_in_cloud(cluster: &Cluster) -> Result<()> {
     until_connected(cluster, &view, &service).await.context("by tunnels")?;
 
     lan.run(&["nft", "delete table bridge cloud"])?;
+    let w1 = cluster.lab().host("w1")?;
     for (mode, has_tunnel) in [("vxlan", true), ("routes", false)] {
         cluster.kontiki(&["pod-network", mode])?;
         ensure!(cluster.kontiki(&["pod-network"])?.trim() == mode);

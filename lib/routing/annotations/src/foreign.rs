@@ -16,15 +16,12 @@ use k8s_openapi::{
 };
 
 use self::table::Meaning;
+pub use crate::reader::ACCEPT;
 use crate::{
-    paths,
-    reader::{Problem, Reader, quote},
-    tls, values,
+    names, paths,
+    reader::{Problem, Reader, accepts, quote},
+    values,
 };
-
-/// The annotation that lists the restrictions whose loss is accepted: by the annotation's key, or by
-/// the name of a middleware or plugin.
-pub const ACCEPT: &str = "kontiki.dev/accept-unenforced";
 
 /// The reason of the Events about these restrictions.
 pub const REASON: &str = "UnenforcedRestriction";
@@ -98,11 +95,6 @@ pub fn on_ingress<'a>(ingress: &'a Ingress, class: Option<&IngressClass>) -> Vec
     found
 }
 
-pub(crate) fn accepts(object: &ObjectMeta, name: &str) -> bool {
-    let accepted = object.annotations.as_ref().and_then(|all| all.get(ACCEPT));
-    accepted.is_some_and(|names| values::list(names).any(|accepted| accepted == name))
-}
-
 fn unaccepted<'a>(
     object: &'a ObjectMeta,
     is_accepted: &dyn Fn(&str) -> bool,
@@ -131,5 +123,5 @@ fn redirects_to_https(ingress: &Ingress, class: Option<&IngressClass>) -> bool {
     reader.inherit(class);
     reader.flag("force-ssl-redirect") == Some(true)
         || reader.flag("ssl-redirect") != Some(false)
-            && paths::hosts(ingress).all(|host| tls::covers(ingress, &host))
+            && paths::hosts(ingress).all(|host| names::has_tls_for(ingress, &host))
 }

@@ -23,6 +23,18 @@ pub(crate) fn tls_sections(ingress: &Ingress) -> impl Iterator<Item = &IngressTL
     ingress.spec.iter().flat_map(|spec| &spec.tls).flatten()
 }
 
+pub(crate) fn tls_hosts(section: &IngressTLS) -> impl Iterator<Item = Host> {
+    section.hosts.iter().flatten().map(|host| Host::parse(host))
+}
+
+/// Whether a TLS section covers a rule's host. A section without hosts covers the hosts of all
+/// rules.
+pub(crate) fn has_tls_for(ingress: &Ingress, host: &Host) -> bool {
+    tls_sections(ingress).any(|tls| {
+        tls_hosts(tls).next().is_none() || tls_hosts(tls).any(|listed| listed.covers(host))
+    })
+}
+
 pub(crate) fn created(ingress: &Ingress) -> Option<Timestamp> {
     ingress.metadata.creation_timestamp.as_ref().map(|time| time.0)
 }

@@ -15,12 +15,16 @@ use kontiki_routing::{ObjectKey, action::Template};
 
 use crate::{
     catalog::{self, Support},
-    defaults, foreign, values,
+    defaults, values,
 };
 
 /// Kontiki's prefix, which takes precedence over [`NGINX`]. Other parts of Kontiki use it too.
 pub(crate) const OWN: &str = "kontiki.dev/";
 const NGINX: &str = "nginx.ingress.kubernetes.io/";
+
+/// The annotation that lists the restrictions whose loss is accepted: by the annotation's key, or by
+/// the name of a middleware or plugin.
+pub const ACCEPT: &str = "kontiki.dev/accept-unenforced";
 
 /// The maximum length of a value that is quoted in an Event.
 const QUOTED_MAX: usize = 200;
@@ -49,6 +53,12 @@ pub(crate) fn is_set(ingress: &Ingress, name: &str) -> bool {
     ingress.metadata.annotations.iter().flatten().any(|(key, value)| {
         matches!(key.strip_suffix(name), Some(NGINX | OWN)) && !value.trim().is_empty()
     })
+}
+
+/// Whether an object's [`ACCEPT`] lists a name.
+pub(crate) fn accepts(object: &ObjectMeta, name: &str) -> bool {
+    let accepted = object.annotations.as_ref().and_then(|all| all.get(ACCEPT));
+    accepted.is_some_and(|names| values::list(names).any(|accepted| accepted == name))
 }
 
 pub(crate) struct Reader<'a> {
@@ -138,7 +148,7 @@ impl<'a> Reader<'a> {
 
     fn refuse_default(&mut self, name: &str, found: Found<'_>) {
         let is_binding = defaults::BINDINGS.contains(&name) && found.key.starts_with(OWN);
-        if is_binding || [default_class::YIELDED, foreign::ACCEPT].contains(&found.key) {
+        if is_binding || [default_class::YIELDED, ACCEPT].contains(&found.key) {
             return;
         }
         // A misspelt binding would leave an internal class public.
@@ -281,7 +291,7 @@ impl<'a> Reader<'a> {
             let is_misspelt = key.starts_with(OWN) && catalog::resembles_restriction(name);
             let consequence = match catalog::support(name) {
                 Some(Support::Works) => continue,
-                _ if asks_nothing || foreign::accepts(self.object, key) => continue,
+                _ if asks_nothing || accepts(self.object, key) => continue,
                 Some(Support::NoMeaning) => "has no meaning here; it can be removed",
                 _ if catalog::restricts(name) || is_misspelt => {
                     self.is_closed = true;

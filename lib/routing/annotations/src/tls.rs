@@ -9,7 +9,7 @@ use kontiki_routing::{Host, ObjectKey, access::Verify};
 use crate::{
     backends::Sources,
     canary::is_canary,
-    names::{self, tls_sections},
+    names::{self, tls_hosts, tls_sections},
     paths::{self, PathRule},
     profile::Profile,
 };
@@ -21,20 +21,9 @@ pub(crate) fn owner<'a>(host: &Host, all: impl Iterator<Item = &'a Ingress>) -> 
     serving.min_by_key(|ingress| names::seniority(ingress)).map(Object::namespace)
 }
 
-fn hosts(section: &IngressTLS) -> impl Iterator<Item = Host> {
-    section.hosts.iter().flatten().map(|host| Host::parse(host))
-}
-
 /// Whether a TLS section of an Ingress lists exactly this host.
 pub(crate) fn names(ingress: &Ingress, host: &Host) -> bool {
-    tls_sections(ingress).flat_map(hosts).any(|named| named == *host)
-}
-
-/// Whether a TLS section covers a rule's host. A section without hosts covers the hosts of all
-/// rules.
-pub(crate) fn covers(ingress: &Ingress, host: &Host) -> bool {
-    tls_sections(ingress)
-        .any(|tls| hosts(tls).next().is_none() || hosts(tls).any(|listed| listed.covers(host)))
+    tls_sections(ingress).flat_map(tls_hosts).any(|named| named == *host)
 }
 
 /// Returns the Ingresses that may provide a host's certificate, starting with those that have a
@@ -86,7 +75,7 @@ pub(crate) fn certificates(
 ) -> Vec<ObjectKey> {
     let is_served = paths::rules(ingress).next().is_some() && paths::has_host(ingress, host);
     let listed = secrets(ingress, |tls| {
-        hosts(tls).any(|named| named == *host) || is_served && hosts(tls).next().is_none()
+        tls_hosts(tls).any(|named| named == *host) || is_served && tls_hosts(tls).next().is_none()
     });
     let fitting = fitting(ingress, host, sources);
     let others = listed.filter(|secret| Some(secret) != fitting.as_ref());
@@ -95,7 +84,7 @@ pub(crate) fn certificates(
 
 /// The hosts of TLS sections that the Ingress has no rule for.
 pub(crate) fn foreign_hosts(ingress: &Ingress) -> impl Iterator<Item = Host> {
-    tls_sections(ingress).flat_map(hosts).filter(|host| !paths::has_host(ingress, host))
+    tls_sections(ingress).flat_map(tls_hosts).filter(|host| !paths::has_host(ingress, host))
 }
 
 pub(crate) fn asks_clients(profile: &Profile<'_>) -> bool {

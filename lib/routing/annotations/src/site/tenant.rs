@@ -261,7 +261,7 @@ impl<'a> Tenant<'a> {
         let shared = |access: Access| (access != Access::default()).then(|| Arc::new(access));
         let access = shared(profile.access.clone());
         let has_tls = self.has_tls
-            || tls::covers(profile.ingress, self.host)
+            || names::has_tls_for(profile.ingress, self.host)
             || tls::fitting(profile.ingress, self.host, sources).is_some();
         let entry = |rule: PathRule<'a>| {
             let compiled = (uses_regex && rule.kind.is_some()).then(|| rule.pattern());
