@@ -48,6 +48,7 @@ use self::{corruption::Corruption, health::Health, read_index::ReadIndexes};
 use crate::{
     backup::{self, Attachment, Backup},
     command::{Command, Reply},
+    disk::space::DiskSpace,
     error::{CommandError, Error},
     identity::MemberIdentity,
     log::LogStore,
@@ -304,6 +305,16 @@ impl Store {
         let cluster = self.0.identity.cluster().ok_or_else(|| Error::Declined {
             reason: "this member has not been added to a cluster yet".to_owned(),
         })?;
+        // A backup begins with a flush, whose failure would stop this member.
+        let state = self.0.state.clone();
+        let fits = move || {
+            let space = DiskSpace::measure(&state.snapshot_directory());
+            space.map_or(true, |space| space.available > state.db().unflushed_bytes())
+        };
+        if !blocking(fits).await.map_err(|_| Error::ShutDown)? {
+            let reason = "the disk of the data folder is full; free space on it".to_owned();
+            return Err(Error::Declined { reason });
+        }
         backup::save(self.0.state.clone(), self.id(), cluster, attachments).await
     }
 

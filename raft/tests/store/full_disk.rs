@@ -148,3 +148,17 @@ async fn deleting_more_than_is_free_empties_the_disk() {
     assert_eq!(member.must("get k7").await, "0 0");
     assert!(!member.said().contains("No space left"), "{}", member.said());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn disk_without_room_for_a_flush_takes_deletions_and_no_backup() {
+    let lab = Lab::new();
+    let member = start_on_small_disk(&lab, 24 << 20).await;
+    member.must("put a x").await;
+    member.must("noise large 6000000").await;
+    leave(&member, 4 << 20);
+    ails(&member, "NoSpace").await;
+    let refused = member.tell("backup").await.unwrap_err();
+    assert!(refused.contains("the disk of the data folder is full"), "{refused}");
+    member.must("delete a").await;
+    assert!(!member.said().contains("No space left"), "{}", member.said());
+}

@@ -142,6 +142,7 @@ async fn obey(store: &Store, order: &str) -> Result<String, Error> {
             let renewed = store.lease_keep_alive(LeaseId(lease.parse().unwrap())).await?;
             Ok(renewed.as_secs().to_string())
         }
+        ["backup"] => store.backup(Vec::new()).await.map(|backup| backup.bytes.to_string()),
         ["purge"] => store.snapshot_and_purge().await.map(done),
         ["transfer"] => store.transfer_leadership().await.map(done),
         ["trap", traps @ ..] => {
