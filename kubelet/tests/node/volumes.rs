@@ -351,8 +351,8 @@ async fn local_volume_stops_growing_before_its_disk_is_full() {
     std::fs::create_dir_all(&directory).unwrap();
     let options = CString::new(format!("size={DISK_MIB}m")).unwrap();
     mount("small", &directory, "tmpfs", MountFlags::empty(), options.as_c_str()).unwrap();
-    let path = provision(&node, "pvc-1", "Filesystem");
-    let web = pod(&node, "default", "web", web("pvc-1"));
+    let path = provision(&node, "pvc-full", "Filesystem");
+    let web = pod(&node, "default", "web", web("pvc-full"));
     node.api.wait("the pod", |api| ready(api, &web)).await;
     let image = format!("{}.img", path.display());
     let device = host("losetup", &["--noheadings", "--output=NAME", "--associated", &image]);
