@@ -8,6 +8,7 @@ mod histories;
 mod local;
 mod node;
 mod recovery;
+mod releases;
 mod s3;
 mod set_back;
 mod site;
