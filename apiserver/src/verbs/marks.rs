@@ -20,6 +20,7 @@ const LASTING: &[&str] = &[
     "adopted-from",
     "certificates",
     "connected-networks",
+    "default-yielded",
     "displaced-from",
     "fenced-claims",
     "last-backup",
@@ -46,7 +47,6 @@ const LASTING: &[&str] = &[
 
 /// The annotations that users or their commands may remove.
 const REMOVABLE: &[&str] = &[
-    "default-yielded",
     "dropped-routes",
     "holder",
     "imported-reclaim-policy",
@@ -78,6 +78,7 @@ enum Omitted<'a> {
     Annotation(&'a str, &'a str),
     Label(&'a str, &'a str),
     Finalizer(&'a str),
+    Owner(&'a Value),
     Taint(&'a Value),
 }
 
@@ -86,6 +87,8 @@ impl Omitted<'_> {
         match self {
             Omitted::Annotation(key, _) => is_among(REMOVABLE, key),
             Omitted::Label(key, _) => REMOVABLE_LABELS.contains(key),
+            // A Gateway knows its Service by this reference alone.
+            Omitted::Owner(owner) => owner["kind"] == "Gateway" && owner["controller"] == true,
             Omitted::Finalizer(_) | Omitted::Taint(_) => false,
         }
     }
@@ -100,6 +103,7 @@ impl Omitted<'_> {
                 key == local_volumes::NODE_LABEL || key.starts_with(COPY_PREFIX)
             }
             Omitted::Finalizer(name) => name.starts_with(PREFIX) || name.starts_with(COPY_PREFIX),
+            Omitted::Owner(_) => false,
             Omitted::Taint(taint) => {
                 taint["key"] == fencing::TAINT || taint["key"] == import::AWAITING_TAINT
             }
@@ -111,6 +115,7 @@ impl Omitted<'_> {
             Omitted::Annotation(name, _) | Omitted::Label(name, _) | Omitted::Finalizer(name) => {
                 name
             }
+            Omitted::Owner(_) => "ownerReferences",
             Omitted::Taint(taint) => taint["key"].as_str().unwrap_or_default(),
         }
     }
@@ -120,6 +125,9 @@ impl Omitted<'_> {
             Omitted::Annotation(key, value) => meta::set_annotation(object, key, value),
             Omitted::Label(key, value) => meta::set_label(object, key, value),
             Omitted::Finalizer(name) => append(&mut object["metadata"]["finalizers"], name.into()),
+            Omitted::Owner(owner) => {
+                append(&mut object["metadata"]["ownerReferences"], owner.clone());
+            }
             Omitted::Taint(taint) => append(&mut object["spec"]["taints"], taint.clone()),
         }
     }
@@ -152,11 +160,13 @@ fn omitted<'a>(new: &Value, old: &'a Value) -> Vec<Omitted<'a>> {
     let finalizers = if meta::is_deleting(old) { Vec::new() } else { meta::finalizers(old) };
     let finalizers = finalizers.into_iter().map(Omitted::Finalizer);
     let marks = annotations.chain(labels).chain(finalizers).chain(taints(old).map(Omitted::Taint));
+    let marks = marks.chain(meta::controller_of(old).map(Omitted::Owner));
     let own = marks.filter(|mark| mark.is_lasting() || mark.is_removable());
     own.filter(|mark| match *mark {
         Omitted::Annotation(key, _) => meta::annotation(new, key).is_none(),
         Omitted::Label(key, _) => meta::label(new, key).is_none(),
         Omitted::Finalizer(name) => !meta::finalizers(new).contains(&name),
+        Omitted::Owner(_) => meta::controller_of(new).is_none(),
         Omitted::Taint(taint) => !taints(new).any(|other| other["key"] == taint["key"]),
     })
     .collect()
@@ -211,7 +221,12 @@ mod tests {
             },
             "spec": {"taints": [{"key": fencing::TAINT, "effect": "NoSchedule"}]},
         });
-        for marked in [volume(), node] {
+        let service = json!({"metadata": {
+            "annotations": {"kontiki.dev/load-balancer": "pool"},
+            "ownerReferences": [{"kind": "Gateway", "name": "a", "uid": "1", "controller": true}],
+        }});
+        let class = json!({"metadata": {"annotations": {"kontiki.dev/default-yielded": "true"}}});
+        for marked in [volume(), node, service, class] {
             let mut old = marked.clone();
             meta::set_annotation(&mut old, "kontiki.dev/accept-damage", "true");
             meta::set_label(&mut old, "team", "shop");

@@ -31,7 +31,14 @@ impl Uplink {
         })
     }
 
-    pub(crate) fn problems(&self, cluster: &ClusterSettings) -> Vec<Problem> {
+    /// Adds the addresses by which others reach the node, which may be on a further link.
+    fn with(mut self, config: &Common, advertised: Option<IpAddr>) -> Uplink {
+        self.addresses.extend(config.node_ip.iter().flat_map(|given| given.addresses()));
+        self.addresses.extend(advertised);
+        self
+    }
+
+    fn problems(&self, cluster: &ClusterSettings) -> Vec<Problem> {
         let addresses = self.addresses.iter().map(|address| ("address", address));
         let gateways = self.gateways.iter().map(|gateway| ("gateway", gateway));
         let used: Vec<_> = addresses.chain(gateways).collect();
@@ -49,19 +56,19 @@ impl Uplink {
         problems.collect()
     }
 
-    fn check_server(&self, config: &Server, state: Option<&State>) -> Result<()> {
+    fn check_server(self, config: &Server, state: Option<&State>) -> Result<()> {
+        let cluster = state.map_or(&config.cluster, |state| &state.cluster);
+        let uplink = self.with(&config.common, config.advertised(cluster).ok());
         if let Some(vip) = config.vip {
             ensure!(
-                !self.gateways.contains(&vip),
+                !uplink.gateways.contains(&vip),
                 "--vip {vip} is this machine's gateway; give an address that nothing uses"
             );
         }
-        let mut problems = self.pool_problems(config);
-        match state {
-            Some(state) => problems.extend(self.problems(&state.cluster)),
-            // A server that joins gets the ranges of the others.
-            None if config.common.join.is_some() => {}
-            None => problems.extend(self.problems(&config.cluster)),
+        let mut problems = uplink.pool_problems(config);
+        // A server that joins gets the ranges of the others.
+        if state.is_some() || config.common.join.is_none() {
+            problems.extend(uplink.problems(cluster));
         }
         for Problem { message, remedy, .. } in problems {
             // A member of the store has to start, also in a network that has changed.
@@ -101,7 +108,7 @@ pub fn check_server(config: &Server) -> Result<()> {
 
 /// Does the same for an agent, with the ranges that it has learnt from the servers.
 pub fn check_agent(config: &Common, cluster: &ClusterSettings) -> Result<()> {
-    decide(&Uplink::read()?.problems(cluster), &config.data_dir)
+    decide(&Uplink::read()?.with(config, None).problems(cluster), &config.data_dir)
 }
 
 #[cfg(test)]
@@ -125,6 +132,12 @@ mod tests {
             refusal("10.42.7.2", "10.42.7.1", "{}"),
             "--cluster-cidr 10.42.0.0/16 has this machine's address 10.42.7.2"
         );
+        for key in ["node-ip", "advertise-address"] {
+            assert_eq!(
+                refusal("10.7.0.2", "10.7.0.1", &format!("{key}: 10.42.0.5")),
+                "--cluster-cidr 10.42.0.0/16 has this machine's address 10.42.0.5"
+            );
+        }
         assert_eq!(
             refusal("10.44.0.2", "10.43.0.1", "{}"),
             "--service-cidr 10.43.0.0/16 has this machine's gateway 10.43.0.1"
