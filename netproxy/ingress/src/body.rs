@@ -1,6 +1,8 @@
 //! Bodies of requests, with limits for their size and for how long nothing arrives.
 
 mod copy;
+mod overflow;
+mod room;
 mod spool;
 mod trailers;
 
@@ -23,6 +25,7 @@ use kontiki_routing::action::Settings;
 pub(crate) use self::{copy::BodyCopy, spool::Spool};
 use self::{
     copy::{Buffer, Recorder},
+    overflow::{Overflow, Receipt},
     spool::Spooled,
     trailers::TrailerFilter,
 };
@@ -49,6 +52,7 @@ enum Source {
     Client(Limited),
     Stored(Bytes),
     File(Spooled),
+    Overflow(Overflow),
 }
 
 struct Limited {
@@ -122,6 +126,12 @@ impl RequestBody {
             && !head.headers.get(CONTENT_TYPE).is_some_and(is_grpc)
     }
 
+    /// `None` unless the body should have got a length, and had no room.
+    pub(crate) fn receipt(&self) -> Option<Receipt> {
+        let Source::Overflow(body) = self.0.as_deref()? else { return None };
+        Some(body.receipt.clone())
+    }
+
     pub(crate) fn stored(bytes: Bytes) -> RequestBody {
         RequestBody((!bytes.is_empty()).then(|| Box::new(Source::Stored(bytes))))
     }
@@ -133,7 +143,7 @@ impl RequestBody {
         let body = match self.0.as_deref_mut() {
             None => return Ok(Some(BodyCopy::empty())),
             Some(Source::Stored(bytes)) => return Ok(Some(BodyCopy::Whole(bytes.clone()))),
-            Some(Source::File(_)) => return Ok(None),
+            Some(Source::File(_) | Source::Overflow(_)) => return Ok(None),
             Some(Source::Client(body)) => body,
         };
         let Some(length) = body.incoming.size_hint().exact() else {
@@ -179,6 +189,7 @@ impl Body for RequestBody {
             None => return Poll::Ready(None),
             Some(Source::Client(body)) => body,
             Some(Source::File(file)) => return file.poll_frame(cx),
+            Some(Source::Overflow(overflow)) => return overflow.poll_frame(cx),
             Some(Source::Stored(bytes)) => {
                 let frame = Frame::data(std::mem::take(bytes));
                 self.0 = None;
@@ -219,7 +230,7 @@ impl Body for RequestBody {
         match self.0.as_deref() {
             None => true,
             Some(Source::Client(body)) => body.incoming.is_end_stream(),
-            Some(Source::Stored(_)) => false,
+            Some(Source::Stored(_) | Source::Overflow(_)) => false,
             Some(Source::File(file)) => file.length == 0,
         }
     }
@@ -230,6 +241,7 @@ impl Body for RequestBody {
             Some(Source::Client(body)) => body.incoming.size_hint(),
             Some(Source::Stored(bytes)) => SizeHint::with_exact(bytes.len() as u64),
             Some(Source::File(file)) => SizeHint::with_exact(file.length),
+            Some(Source::Overflow(_)) => SizeHint::default(),
         }
     }
 }

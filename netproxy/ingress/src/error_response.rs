@@ -53,6 +53,9 @@ pub(crate) const NO_ROUTE: ErrorResponse =
 pub(crate) const NO_POD: ErrorResponse =
     ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "the Service has no ready pod")
         .because(Cause::NoReadyPod);
+pub(crate) const NO_SPACE: ErrorResponse =
+    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "the node cannot store the request")
+        .because(Cause::NoSpace);
 pub(crate) const FOREIGN_GUARD: ErrorResponse = ErrorResponse::new(
     StatusCode::SERVICE_UNAVAILABLE,
     "a guarded expression of another namespace also matches this path; make that one narrower",

@@ -1,5 +1,5 @@
 //! Buffers a whole body of unknown length before forwarding it. Applications behind WSGI or FastCGI
-//! treat a request without a length as empty.
+//! treat a request without a length as empty. A body that outgrows its room becomes an [`Overflow`].
 
 use std::{
     collections::HashMap,
@@ -17,44 +17,33 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use http::StatusCode;
 use http_body::{Body, Frame};
 use parking_lot::Mutex;
 use rustix::{
-    fs::{AtFlags, Mode, OFlags, fstatvfs, openat, unlinkat},
+    fs::{AtFlags, Mode, OFlags, openat, unlinkat},
     io::Errno,
 };
 
-use super::{NextFrame, RequestBody, Source};
+use super::{
+    NextFrame, Overflow, RequestBody, Source,
+    room::{Disk, STREAMED_MIN, Usage},
+};
 use crate::{
     blocking,
     budget::{Owner, SMALL_BODY_MAX},
-    cause::Cause,
-    error_response::ErrorResponse,
+    error_response::{ErrorResponse, NO_SPACE},
     failure::Failure,
 };
 
-/// The spool files must leave this multiple of their total size free, because the store may be on
-/// the same disk.
-const FREE_TIMES: u64 = 3;
-/// The percentage of the disk that spool files leave free. By default, the kubelet evicts pods
-/// below this level.
-const EVICTION_PERCENT: u64 = 15;
-/// The space that spool files may use despite `EVICTION_PERCENT`, so that small bodies still pass
-/// on a nearly full disk. `FREE_TIMES` still applies.
-const ROOM_MIN: u64 = 32 << 20;
-/// A file reserves disk space in steps of this size.
-const STEP_BYTES: u64 = 1 << 20;
 const READ_BYTES: u64 = 64 << 10;
-const NO_SPACE: ErrorResponse =
-    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "the node cannot store the request")
-        .because(Cause::NoSpace);
 
 /// Temporary storage for large bodies. The files have no names, so a crash leaves none behind.
 pub(crate) struct Spool {
     /// The open directory, so that the proxy needs no access to the path that leads to it. Without
     /// one, only small bodies are buffered.
     directory: Option<OwnedFd>,
+    measure: fn(&File) -> io::Result<Disk>,
+    /// The bytes in the files of each client.
     reserved: Mutex<HashMap<Option<Owner>, u64>>,
 }
 
@@ -81,20 +70,18 @@ impl Spool {
     }
 
     pub(crate) fn new(directory: Option<OwnedFd>) -> Arc<Spool> {
-        Arc::new(Spool { directory, reserved: Mutex::default() })
+        Arc::new(Spool { directory, measure: Disk::measure, reserved: Mutex::default() })
     }
 
-    /// Adds `more` bytes to a client's reservation, and returns whether all reservations still fit
-    /// into `room`. A client must also leave as much space free as it uses. The bytes are added
-    /// even if they do not fit, because dropping the [`Spooled`] subtracts them again.
-    fn reserve(&self, owner: Option<Owner>, more: u64, room: u64) -> bool {
+    /// Adds `more` bytes to a client's reservation. Dropping the [`Spooled`] subtracts them again.
+    fn reserve(&self, owner: Option<Owner>, more: u64) -> Usage {
         let mut reserved = self.reserved.lock();
         *reserved.entry(owner).or_default() += more;
-        let left_for_others = if owner.is_some() { reserved[&owner] } else { 0 };
-        reserved.values().sum::<u64>() + left_for_others <= room
+        let client = if owner.is_some() { reserved[&owner] } else { 0 };
+        Usage { more, client, all: reserved.values().sum() }
     }
 
-    /// Buffers a body, and returns it with a known length. Trailers are discarded.
+    /// Buffers a body, and returns it with a known length and without trailers, if it has room.
     pub(crate) async fn store(
         self: &Arc<Self>,
         mut body: RequestBody,
@@ -105,20 +92,24 @@ impl Spool {
         };
         let owner = body.owner();
         let mut buffer = BytesMut::new();
-        let mut spooled = None;
-        while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
-            buffer.extend_from_slice(&frame?.into_data().unwrap_or_default());
-            if buffer.len() as u64 > SMALL_BODY_MAX {
-                let file = match &mut spooled {
-                    Some(file) => file,
-                    None => spooled.insert(self.create(owner).await.map_err(no_space)?),
-                };
-                file.append(buffer.split()).await.map_err(no_space)?;
-            }
+        let mut has_ended = fill(&mut buffer, &mut body).await?;
+        if has_ended {
+            return Ok(RequestBody::stored(buffer.freeze()));
         }
-        let Some(mut spooled) = spooled else { return Ok(RequestBody::stored(buffer.freeze())) };
-        spooled.append(buffer).await.map_err(no_space)?;
-        Ok(RequestBody(Some(Box::new(Source::File(spooled)))))
+        let mut file = self.create(owner).await.map_err(no_space)?;
+        let source = loop {
+            let part = buffer.split().freeze();
+            match file.append(part.clone()).await {
+                Ok(()) if has_ended => break Source::File(file),
+                Ok(()) => has_ended = fill(&mut buffer, &mut body).await?,
+                Err(error) if file.length < STREAMED_MIN => return Err(no_space(error)),
+                Err(_) => {
+                    let rest = if has_ended { RequestBody::default() } else { body };
+                    break Source::Overflow(Overflow::new(file, part, rest));
+                }
+            }
+        };
+        Ok(RequestBody(Some(Box::new(source))))
     }
 
     async fn create(self: &Arc<Self>, owner: Option<Owner>) -> io::Result<Spooled> {
@@ -140,6 +131,17 @@ impl Spool {
     }
 }
 
+/// Reads until the buffer has more than a small body. Returns whether the body has ended before.
+async fn fill(buffer: &mut BytesMut, body: &mut RequestBody) -> Result<bool, Failure> {
+    while buffer.len() as u64 <= SMALL_BODY_MAX {
+        let Some(frame) = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await else {
+            return Ok(true);
+        };
+        buffer.extend_from_slice(&frame?.into_data().unwrap_or_default());
+    }
+    Ok(false)
+}
+
 fn nameless_file(directory: BorrowedFd<'_>) -> io::Result<File> {
     let open = |name: &str, flags| {
         openat(directory, name, flags | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)
@@ -156,28 +158,24 @@ fn nameless_file(directory: BorrowedFd<'_>) -> io::Result<File> {
     }
 }
 
-/// Returns how much of a disk all spool files together may use.
-fn room(free: u64, size: u64) -> u64 {
-    let spare = free.saturating_sub(size / 100 * EVICTION_PERCENT);
-    (spare / FREE_TIMES).max(ROOM_MIN).min(free / FREE_TIMES)
-}
-
 impl Spooled {
-    async fn append(&mut self, bytes: BytesMut) -> io::Result<()> {
-        self.length += bytes.len() as u64;
-        if self.length > self.reserved {
-            let file = self.file.clone();
-            let disk = blocking::run(move || fstatvfs(&*file)).await??;
-            let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-            let size = disk.f_blocks.saturating_mul(disk.f_frsize);
-            let more = self.length - self.reserved + STEP_BYTES;
-            self.reserved += more;
-            if !self.spool.reserve(self.owner, more, room(free, size)) {
+    /// After a failure, the bytes from before can still be read.
+    async fn append(&mut self, bytes: Bytes) -> io::Result<()> {
+        let more = bytes.len() as u64;
+        self.reserved += more;
+        let usage = self.spool.reserve(self.owner, more);
+        let file = self.file.clone();
+        let length = self.length;
+        let measure = self.spool.measure;
+        let write = move || -> io::Result<()> {
+            if !measure(&file)?.has_room(length, usage) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-        }
-        let file = self.file.clone();
-        blocking::run(move || (&*file).write_all(&bytes)).await?
+            (&*file).write_all(&bytes)
+        };
+        blocking::run(write).await??;
+        self.length += more;
+        Ok(())
     }
 
     pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<NextFrame> {
@@ -213,17 +211,49 @@ impl Drop for Spooled {
 
 #[cfg(test)]
 mod tests {
+    use http::StatusCode;
+    use http_body_util::BodyExt;
+
     use super::*;
 
-    #[test]
-    fn uploads_cause_no_eviction_and_leave_room_for_other_clients() {
-        const GIB: u64 = 1 << 30;
-        assert_eq!([18 * GIB, 10 * GIB, 3].map(|free| room(free, 100 * GIB)), [GIB, ROOM_MIN, 1]);
-        let spool = Spool::new(None);
-        let [greedy, other] = [1, 2].map(|host| Some(Owner::new([192, 0, 2, host].into())));
-        assert!(spool.reserve(greedy, 50, 100));
-        assert!(!spool.reserve(greedy, 1, 100));
-        assert!(spool.reserve(other, 20, 100));
-        assert!(spool.reserve(None, 29, 100));
+    const MIB: u64 = 1 << 20;
+
+    fn spool(measure: fn(&File) -> io::Result<Disk>) -> Arc<Spool> {
+        let directory = Spool::open_directory(&std::env::temp_dir()).ok();
+        Arc::new(Spool { directory, measure, reserved: Mutex::default() })
+    }
+
+    /// Buffers 3 MiB on a disk that is full once the file has `ROOM` bytes.
+    async fn store<const ROOM: u64>() -> (Arc<Spool>, Bytes, Result<RequestBody, ErrorResponse>) {
+        let sent: Bytes = (0..3 * MIB).map(|at| (at % 251) as u8).collect();
+        let roomy = spool(|_| Ok(Disk { free: 1 << 40, size: 1 << 40 }));
+        let in_parts = roomy.store(RequestBody::stored(sent.clone())).await.unwrap();
+        let tight = spool(|file| {
+            let free = if file.metadata()?.len() < ROOM { 1 << 40 } else { 0 };
+            Ok(Disk { free, size: 1 << 40 })
+        });
+        let stored = tight.store(in_parts).await;
+        (tight, sent, stored)
+    }
+
+    #[tokio::test]
+    async fn a_body_without_room_is_streamed_and_succeeds_only_if_it_was_read() {
+        // The second disk is full just when the body ends.
+        for (spool, sent, stored) in [store::<{ 2 * MIB }>().await, store::<{ 3 * MIB }>().await] {
+            let body = stored.unwrap();
+            assert_eq!(body.size_hint().exact(), None);
+            let receipt = body.receipt().unwrap();
+            receipt.check(StatusCode::OK).unwrap_err();
+            receipt.check(StatusCode::UNAUTHORIZED).unwrap();
+            let is_intact = body.collect().await.unwrap().to_bytes() == sent;
+            assert!(is_intact);
+            receipt.check(StatusCode::OK).unwrap();
+            assert!(spool.reserved.lock().is_empty());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_body_that_fits_into_the_buffers_of_sockets_is_not_streamed() {
+        assert!(store::<{ MIB / 2 }>().await.2.is_err());
     }
 }

@@ -165,7 +165,12 @@ impl<'a> Pipeline<'a> {
         {
             body = Box::pin(self.proxy.spool.store(body)).await?;
         }
-        self.forward(key, &mut filtered, body).await
+        let receipt = body.receipt();
+        let response = self.forward(key, &mut filtered, body).await?;
+        if let Some(receipt) = receipt {
+            receipt.check(response.status())?;
+        }
+        Ok(response)
     }
 
     fn find_displaced(&self) -> Result<Option<Arc<LiveTarget>>, ErrorResponse> {
