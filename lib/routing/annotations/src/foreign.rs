@@ -44,6 +44,11 @@ impl Display for Restriction<'_> {
 }
 
 impl Restriction<'_> {
+    /// Whether it also guards the paths that other Ingresses have on the same hosts.
+    pub(crate) fn covers_hosts(&self) -> bool {
+        self.key.ends_with("/server-snippet") || self.key.ends_with("/server-snippets")
+    }
+
     pub fn remedy(&self) -> String {
         let replacement = if self.is_https_only {
             "redirect to HTTPS, as by kontiki.dev/force-ssl-redirect on an Ingress"

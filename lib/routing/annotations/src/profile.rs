@@ -75,6 +75,7 @@ impl<'a> Profile<'a> {
         reader.check_support();
         for restriction in foreign::on_ingress(ingress, class) {
             reader.is_closed = true;
+            reader.closes_hosts |= restriction.covers_hosts();
             reader.problems.push(restriction.problem(None));
         }
         let binding = class.map(class::binding).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! The annotations by which other controllers restrict access, from their sources and manuals.
 
-use Rule::{Allows, Always, EntryPoints, HttpsIf, HttpsWithout, Parts, Unless};
+use Rule::{Allows, Always, EntryPoints, HttpsIf, HttpsWithout, Parts, Ports, Unless};
 
 use crate::values;
 
@@ -30,9 +30,13 @@ pub(super) enum Rule {
     HttpsWithout(&'static [&'static str]),
     /// Traefik's entry points. Other names than those of its chart may be internal ports.
     EntryPoints,
+    /// It lists the ports of the route, which may be internal unless this one is among them.
+    Ports(&'static str),
 }
 
 const OFF: &[&str] = &["disabled", "false", "none", "off"];
+/// The rule types of Traefik 1 that match all paths with a prefix.
+const PREFIX_RULES: &[&str] = &["PathPrefix", "PathPrefixStrip", "ReplacePath"];
 
 /// The prefixes of one controller, and its annotations. `*` stands for any text at either end.
 type Controller = (&'static [&'static str], &'static [(&'static str, Rule)]);
@@ -51,9 +55,27 @@ const CONTROLLERS: &[Controller] = &[
         ("allowed-hosts", Always),
         ("auth-*", Unless(OFF)),
         ("frontend-entry-points", EntryPoints),
+        ("max-conn-amount", Unless(&["0"])),
         ("rate-limit", Always),
         ("redirect-entry-point", HttpsWithout(&["http"])),
+        ("redirect-regex", Always),
+        ("rule-type", Unless(PREFIX_RULES)),
+        ("ssl-redirect", HttpsIf(true)),
+        ("ssl-temporary-redirect", HttpsIf(true)),
         ("whitelist-source-range", Allows),
+    ]),
+    // Traefik 1 also reads the names of its labels, which have no prefix.
+    (&[""], &[
+        ("traefik.frontend.entryPoints", EntryPoints),
+        ("traefik.frontend.redirect.entrypoint", HttpsWithout(&["http"])),
+        ("traefik.frontend.redirect.regex", Always),
+        ("traefik.frontend.rule.type", Unless(PREFIX_RULES)),
+    ]),
+    // The former prefix of ingress-nginx, with the names that no other controller has.
+    (&["ingress.kubernetes.io"], &[
+        ("*-snippet", Always),
+        ("enable-modsecurity", Unless(OFF)),
+        ("limit-rpm", Unless(&["0"])),
     ]),
     // HAProxy's own controller.
     (&["haproxy.org", "haproxy.com", "ingress.kubernetes.io"], &[
@@ -64,6 +86,7 @@ const CONTROLLERS: &[Controller] = &[
         ("cr-backend", Always),
         ("deny-list", Always),
         ("rate-limit-requests", Always),
+        ("request-redirect", Always),
         ("route-acl", Always),
         ("ssl-redirect", HttpsIf(true)),
         ("whitelist", Allows),
@@ -77,6 +100,7 @@ const CONTROLLERS: &[Controller] = &[
         ("limit-connections", Unless(&["0"])),
         ("limit-rps", Unless(&["0"])),
         ("oauth", Unless(OFF)),
+        ("redirect-to", Always),
         ("ssl-redirect", HttpsIf(true)),
         ("waf", Unless(OFF)),
         ("whitelist-source-range", Allows),
@@ -123,19 +147,27 @@ const CONTROLLERS: &[Controller] = &[
         ("use-private-ip", Unless(OFF)),
         ("waf-policy-for-path", Always),
     ]),
-    // F5's controller for nginx.
+    // F5's controller for nginx. A minion has the restrictions of its master.
     (&["nginx.org", "nginx.com"], &[
         ("*-snippets", Always),
         ("basic-auth-secret", Always),
         ("jwt-key", Always),
         ("limit-req-rate", Always),
+        ("listen-ports", Ports("80")),
+        ("listen-ports-ssl", Ports("443")),
+        ("mergeable-ingress-type", Unless(&["master"])),
+        ("path-regex", Unless(&["case_insensitive", "case_sensitive"])),
         ("policies", Parts),
+        ("redirect-to-https", HttpsIf(true)),
+        ("ssl-redirect", HttpsIf(true)),
     ]),
     (&["appprotect.f5.com"], &[("app-protect-enable", Unless(OFF))]),
+    (&["appprotectdos.f5.com"], &[("app-protect-dos-resource", Always)]),
+    (&["nsm.nginx.com"], &[("internal-route", Unless(OFF))]),
 ];
 
 pub(super) fn find(key: &str) -> Option<Rule> {
-    let (prefix, name) = key.split_once('/')?;
+    let (prefix, name) = key.split_once('/').unwrap_or(("", key));
     let controllers = CONTROLLERS.iter().filter(|(prefixes, _)| prefixes.contains(&prefix));
     let mut rows = controllers.flat_map(|(_, rows)| *rows);
     // Traefik ignores the case of names.
@@ -163,13 +195,14 @@ impl Rule {
             _ if value.is_empty() => Meaning::Nothing,
             Unless(harmless) if is_among(harmless, value) => Meaning::Nothing,
             Allows if has_entry(&["0.0.0.0/0"]) => Meaning::Nothing,
+            Ports(public) if has_entry(&[public]) => Meaning::Nothing,
             HttpsIf(truth) if values::boolean(value) == Some(!truth) => Meaning::Nothing,
             HttpsWithout(plain) if has_word(plain) => Meaning::Nothing,
             EntryPoints if has_entry(&["http", "web"]) => Meaning::Nothing,
             EntryPoints if has_entry(&["https", "websecure"]) => Meaning::HttpsOnly,
             HttpsIf(_) | HttpsWithout(_) => Meaning::HttpsOnly,
             Parts => Meaning::Parts,
-            Always | Unless(_) | Allows | EntryPoints => Meaning::Restriction,
+            Always | Unless(_) | Allows | EntryPoints | Ports(_) => Meaning::Restriction,
         }
     }
 }

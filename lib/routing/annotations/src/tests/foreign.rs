@@ -7,7 +7,11 @@ use kontiki_json::json;
 use kontiki_routing::Host;
 
 use super::{ingresses, site};
-use crate::{backend_problems, foreign::ACCEPT, problems};
+use crate::{
+    backend_problems,
+    foreign::{self, ACCEPT},
+    problems,
+};
 
 /// Each case has words of an Ingress that are joined by `&`. `T/` is Traefik's prefix.
 #[track_caller]
@@ -30,13 +34,18 @@ fn restrictions_close() {
         haproxy-ingress.github.io/oauth=oauth2_proxy projectcontour.io/tls-minimum-protocol-version=1.3
         konghq.com/plugins=key-auth konghq.com/headers.x-key=a alb.ingress.kubernetes.io/scheme=internal
         alb.ingress.kubernetes.io/auth-type=oidc alb.ingress.kubernetes.io/wafv2-acl-arn=arn
-        appgw.ingress.kubernetes.io/use-private-ip=true nginx.org/basic-auth-secret=users"#;
+        appgw.ingress.kubernetes.io/use-private-ip=true nginx.org/basic-auth-secret=users
+        ingress.kubernetes.io/configuration-snippet=deny ingress.kubernetes.io/server-snippet=deny
+        ingress.kubernetes.io/limit-rpm=5 nginx.org/mergeable-ingress-type=minion
+        nginx.org/listen-ports=8080 nsm.nginx.com/internal-route=true T/max-conn-amount=3
+        T/rule-type=Path haproxy.org/request-redirect=other"#;
     check(cases, true);
 }
 
 #[test]
 fn other_annotations_and_harmless_values_are_served() {
     let cases = r#"T/router.entrypoints=web,websecure T/router.priority=3 T/router.middlewares=
+        nginx.org/redirect-to-https=false nginx.org/listen-ports=8080,80 T/rule-type=PathPrefixStrip
         T/router.tls=false haproxy.org/timeout-server=1m haproxy.org/allow-list=0.0.0.0/0
         konghq.com/strip-path=true konghq.com/protocols=http,https kubernetes.io/ingress.allow-http=true
         alb.ingress.kubernetes.io/scheme=internet-facing alb.ingress.kubernetes.io/auth-type=none
@@ -49,6 +58,9 @@ fn a_redirect_replaces_a_demand_for_https() {
     for demand in [
         "T/router.entrypoints=websecure",
         "T/router.tls=true",
+        "T/ssl-redirect=true",
+        "nginx.org/redirect-to-https=True",
+        "nginx.org/ssl-redirect=true",
         "kubernetes.io/ingress.allow-http=false",
         "konghq.com/protocols=https",
         "networking.gke.io/v1beta1.FrontendConfig=redirect",
@@ -84,6 +96,26 @@ fn a_restriction_of_a_service_closes_only_its_rules() {
     let seen: Vec<_> =
         actions.map(|action| (action.closed, action.backend_keys().count())).collect();
     assert_eq!(seen, [(true, 0), (false, 1)]);
+}
+
+#[test]
+fn the_labels_of_traefik_1_count_as_annotations() {
+    let keys = ["traefik.frontend.entryPoints", "traefik.frontend.priority", "whitelist"];
+    assert_eq!(keys.map(foreign::may_restrict), [true, false, false]);
+}
+
+#[test]
+fn a_snippet_for_the_server_closes_the_whole_host() {
+    for (key, closes) in [
+        ("ingress.kubernetes.io/server-snippet", true),
+        ("nginx.org/server-snippets", true),
+        ("nginx.org/location-snippets", false),
+    ] {
+        let all = ingresses(&format!("a/admin h/admin {key}=deny\na/main h/"));
+        let routes = site(&all, &Host::parse("h"), false).routes;
+        let main = routes.iter().find(|route| route.source.key.name == "main").unwrap();
+        assert_eq!(main.rules[0].action.closed, closes, "{key}");
+    }
 }
 
 #[test]
