@@ -51,7 +51,7 @@ use kontiki_netproxy::announce::{self, departure::Departure, reports};
 use kontiki_pki::ServerIdentities;
 use kontiki_raft::Start;
 use kontiki_routes::paths::{PREFIX, TAKEOVER_PATH};
-use kontiki_upgrade::signals::Signals;
+use kontiki_upgrade::{signals::Signals, trial};
 use tokio::sync::watch;
 
 use self::{foundation::BaseServer, shown_flags::ShownFlags};
@@ -107,7 +107,10 @@ async fn run_kubernetes(
             tracing::info!("ready: https://{}", server.base.api_address);
             signals.stopped(tasks).await
         }
-        Ok(None) => Ok(()),
+        Ok(None) => {
+            config.common.ingress.pass_sockets_on();
+            Ok(())
+        }
         Err(error) => Err(error),
     };
     let outcome = damage::explain(outcome, &server.base.store);
@@ -250,6 +253,7 @@ impl Running {
     /// Returns the other servers when the agent is to start with them.
     async fn wait_for_others(&self, prepared: &Prepared) -> Result<Vec<String>> {
         tokio::time::sleep(early_agent::START_WAIT).await;
+        trial::admitted().await;
         let known = if prepared.rejoin.start != Start::Join {
             // After a restore, the saved list still names the servers of the former cluster.
             operations::servers(&self.base.store.members())
@@ -279,6 +283,7 @@ impl Running {
             tracing::warn!("--profile cis: run `kontiki rotate encryption-key` to encrypt Secrets");
         }
         self.api.ready().wait_for(|ready| *ready).await.context("the API did not become ready")?;
+        trial::admitted().await;
         let (store, tasks) = (&self.base.store, &self.component_tasks);
         components::start(config, prepared, &self.api, store, keys, &self.liveness, tasks)?;
         if config.with_agent {

@@ -14,7 +14,7 @@ use std::{
     fs::{self, DirBuilder},
     io::{self, PipeWriter},
     os::{
-        fd::{BorrowedFd, OwnedFd},
+        fd::{AsFd, BorrowedFd, OwnedFd},
         unix::fs::DirBuilderExt,
     },
     path::{Component, Path, PathBuf},
@@ -99,6 +99,16 @@ impl Handover {
         self.inherited.lock().retain(|port, _| is_wanted(port));
     }
 
+    /// Leaves the inherited sockets that were never served to the next process.
+    pub fn pass_on(&self) {
+        let unserved = std::mem::take(&mut *self.inherited.lock());
+        for (port, socket) in unserved {
+            if let Some(keeper) = self.keep(&port, socket.as_fd()) {
+                keeper.detach();
+            }
+        }
+    }
+
     /// Takes the inherited socket of a port, with its backlog of clients.
     pub(crate) fn take(&self, port: &str) -> Option<OwnedFd> {
         self.inherited.lock().remove(port)
@@ -176,10 +186,7 @@ impl Keeper {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        net::{TcpListener, TcpStream},
-        os::fd::AsFd,
-    };
+    use std::net::{TcpListener, TcpStream};
 
     use super::*;
 
@@ -197,6 +204,20 @@ mod tests {
         let client = TcpStream::connect(("127.0.0.1", port)).unwrap();
         let next = Handover::begin(directory.path().to_owned(), [port]);
         keeper.kill().await;
+        let socket = TcpListener::from(next.take(&port.to_string()).unwrap());
+        assert_eq!(socket.accept().unwrap().1, client.local_addr().unwrap());
+    }
+
+    #[tokio::test]
+    async fn clients_outlast_a_process_that_never_serves() {
+        let directory = tempfile::tempdir().unwrap();
+        let (port, keeper) = kept(directory.path());
+        let client = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        let refusing = Handover::begin(directory.path().to_owned(), [port]);
+        keeper.kill().await;
+        refusing.pass_on();
+        let next = Handover::begin(directory.path().to_owned(), [port]);
+        kill_keepers(directory.path());
         let socket = TcpListener::from(next.take(&port.to_string()).unwrap());
         assert_eq!(socket.accept().unwrap().1, client.local_addr().unwrap());
     }

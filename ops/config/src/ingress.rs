@@ -106,6 +106,11 @@ impl Ingress {
         self.handover = Handover::begin(handover::directory(data_dir), ports);
     }
 
+    /// Leaves the sockets that this process has not served yet to the next one.
+    pub fn pass_sockets_on(&self) {
+        self.handover.pass_on();
+    }
+
     pub fn options(
         &self,
         node_name: &str,

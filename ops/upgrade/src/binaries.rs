@@ -161,7 +161,7 @@ fn digest(path: &Path) -> io::Result<String> {
 }
 
 /// Asks a binary for its release, which also shows that this host can run it.
-fn release(path: &Path) -> Result<String> {
+pub(super) fn release(path: &Path) -> Result<String> {
     let mut command = Command::new(path);
     command.arg("--version").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().context("it cannot be run")?;

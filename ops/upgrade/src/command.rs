@@ -8,7 +8,7 @@ mod cluster;
 mod health;
 mod lock;
 mod plan;
-mod preflight;
+pub(crate) mod preflight;
 mod steps;
 
 use std::{process::ExitCode, time::Duration};

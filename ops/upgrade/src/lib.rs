@@ -24,6 +24,7 @@ mod process;
 mod record;
 pub mod server;
 pub mod signals;
+pub mod trial;
 mod watchdog;
 mod wire;
 

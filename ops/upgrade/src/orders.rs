@@ -163,7 +163,7 @@ impl Follower<'_> {
         match action {
             Action::Inspect => {}
             Action::Stage { upgrade } => self.blocking(move |this| this.stage(&upgrade)).await?,
-            Action::Restart { process, timeout_seconds } if process == self.process.id => {
+            Action::Restart { process, timeout_seconds, .. } if process == self.process.id => {
                 let version = store.map(Store::cluster_version);
                 self.blocking(move |this| this.restart(timeout_seconds, version)).await?;
                 return std::future::pending().await;

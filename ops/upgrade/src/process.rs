@@ -37,7 +37,9 @@ pub struct Process {
     /// `--cluster-version`.
     pub(super) cluster_version_max: Option<u32>,
     data_dir: PathBuf,
-    binaries: Binaries,
+    pub(super) binaries: Binaries,
+    /// Cancelled once a server on trial may serve.
+    pub(super) admitted: CancellationToken,
     restart: CancellationToken,
     state: Mutex<State>,
 }
@@ -69,6 +71,7 @@ impl Process {
                 cluster_version_max,
                 data_dir: data_dir.to_owned(),
                 binaries,
+                admitted: CancellationToken::new(),
                 restart: CancellationToken::new(),
                 state: Mutex::new(State {
                     on_trial: watchdog.is_some(),
@@ -227,6 +230,16 @@ impl Process {
         state.successor = Some(self.binaries.installed.clone());
         self.restart.cancel();
         Ok(())
+    }
+
+    /// Ends the trial, and runs the old binary at once, which reports the reason.
+    pub(super) fn give_up(&self, reason: &str) {
+        Record::note_failure(&self.data_dir, reason);
+        let watchdog = self.state.lock().watchdog.take();
+        if let Some(watchdog) = watchdog {
+            watchdog.stop();
+        }
+        self.start_again();
     }
 
     /// Tells the watchdog that this process is ready.

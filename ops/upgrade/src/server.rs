@@ -20,7 +20,7 @@ use crate::{
     node::{CHECK_INTERVAL, Worker},
     orders,
     orders::Host,
-    wire,
+    trial, wire,
     wire::{Order, Report},
 };
 
@@ -54,7 +54,9 @@ pub fn start(
         if tasks.shutdown().run_until_cancelled(is_ready).await != Some(true) {
             return;
         }
-        follow(server, &tasks);
+        if trial::admit(&server.client, tasks.shutdown()).await {
+            follow(server, &tasks);
+        }
     });
 }
 

@@ -59,7 +59,13 @@ pub(crate) enum Action {
     /// Keep the old binary, and set the new one aside.
     Stage { upgrade: String },
     /// Run the new binary on trial.
-    Restart { process: String, timeout_seconds: u64 },
+    Restart {
+        process: String,
+        timeout_seconds: u64,
+        /// The last release whose changed defaults the command has checked.
+        #[serde(default)]
+        checked: Vec<u32>,
+    },
     /// Install the previous binary and run it.
     RollBack { process: String },
     /// Install the binary that is on trial.
@@ -138,7 +144,10 @@ mod tests {
         let order = r#"{"id": "1", "hosts": ["w1"], "new": true,
             "action": {"type": "restart", "process": "a", "timeoutSeconds": 25, "new": true}}"#;
         let order: Order = serde_json::from_str(order).unwrap();
-        assert_eq!(order.action, Action::Restart { process: "a".into(), timeout_seconds: 25 });
+        assert_eq!(
+            order.action,
+            Action::Restart { process: "a".into(), timeout_seconds: 25, checked: Vec::new() }
+        );
         assert!(order.is_for("w1") && !order.is_for("w"));
         let report = r#"{"order": "1", "outcome": {"Ok": {"onTrial": true, "new": true}}}"#;
         let report: Report = serde_json::from_str(report).unwrap();

@@ -3,6 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use kontiki_membership::join::wire::MemberStatusList;
 
+use super::preflight::release_numbers;
 use crate::wire::{Binary, HostState};
 
 /// For hosts that take no orders.
@@ -171,12 +172,8 @@ impl Plan {
         if self.direction == Direction::Back || self.moves().next().is_none() {
             return None;
         }
-        let numbers = |release: &str| {
-            let parts = release.split(|letter: char| !letter.is_ascii_digit());
-            parts.map_while(|part| part.parse().ok()).collect()
-        };
         let servers = self.states().filter(|(host, _)| host.role == Role::Server);
-        servers.map(|(_, state)| numbers(&state.running.release)).min()
+        servers.map(|(_, state)| release_numbers(&state.running.release)).min()
     }
 
     /// Fails if a server takes no orders, or cannot go back.

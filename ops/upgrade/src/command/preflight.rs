@@ -1,7 +1,8 @@
 //! Finds the objects that a changed default of a new release would stop, before anything restarts.
 //!
 //! The command of the new release reads them from the old servers, and judges them by the code that
-//! will serve them. Each remedy has to work while the old release still runs.
+//! will serve them. Each remedy has to work while the old release still runs. An older command lacks
+//! these checks, so a server on [`trial`](crate::trial) makes up for them.
 
 mod metrics;
 mod objects;
@@ -11,6 +12,7 @@ mod routes;
 mod source_ranges;
 #[cfg(test)]
 mod tests;
+mod workloads;
 
 use std::collections::BTreeSet;
 
@@ -59,7 +61,10 @@ const CHECKS: &[Check] = &[
 /// The changes whose victims no object reveals, each with the release that brings it.
 #[rustfmt::skip]
 const NOTES: &[([u32; 3], &str)] = &[
-    ([0, 5, 0], "Uploads without a length will be buffered. If one must stream, give its Ingress or HTTPRoute the annotation kontiki.dev/proxy-request-buffering=off."),
+    ([0, 5, 0], "Uploads without a length will be buffered: those of one address in up to half of what is free beyond 15 % of the disk. Larger ones are then streamed, and a full disk gives 503. If one must stream at once, give its Ingress or HTTPRoute the annotation kontiki.dev/proxy-request-buffering=off."),
+    ([0, 5, 0], "A new stored object may have 1.5 MiB, as with etcd. Programs that create larger ones will get 413."),
+    ([0, 5, 0], "If backups have a passphrase, every restore of a new one will need it. Make sure that you have it."),
+    ([0, 5, 0], "Backups with a destination and a passphrase will take local volumes too. Give the destination room, or set backup-volumes: false."),
     ([0, 5, 0], "If a Prometheus outside the cluster scrapes port 10256, point it at port 10250."),
 ];
 
@@ -70,6 +75,17 @@ struct Finding {
     object: String,
     problem: String,
     remedy: String,
+}
+
+/// Returns the numbers of a release, as of `0.4.0`.
+pub(crate) fn release_numbers(release: &str) -> Vec<u32> {
+    let parts = release.split(|letter: char| !letter.is_ascii_digit());
+    parts.map_while(|part| part.parse().ok()).collect()
+}
+
+/// Returns the last release that brings a check.
+pub(crate) fn newest() -> Vec<u32> {
+    CHECKS.iter().map(|check| check.since.to_vec()).max().unwrap_or_default()
 }
 
 /// Fails if the upgrade from `release` would stop an object that is not `accepted`.
@@ -88,7 +104,11 @@ pub(super) async fn run(client: &Client, release: &[u32], accepted: &[String]) -
 }
 
 /// Returns the lines about the objects that are not accepted, grouped by check.
-async fn report(client: &Client, release: &[u32], accepted: &[String]) -> Result<Vec<String>> {
+pub(crate) async fn report(
+    client: &Client,
+    release: &[u32],
+    accepted: &[String],
+) -> Result<Vec<String>> {
     let is_accepted = |name: &str| accepted.iter().any(|accepted| accepted.trim() == name);
     let mut lines = Vec::new();
     for check in

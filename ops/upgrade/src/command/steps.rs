@@ -14,6 +14,7 @@ use super::{
     cluster::Cluster,
     health, plan,
     plan::{Direction, Host, Plan, Role},
+    preflight,
 };
 use crate::{
     node::is_ready,
@@ -132,7 +133,11 @@ impl Steps<'_> {
         } else {
             say(&format!("{}: restarting with {next}", host.name));
             let timeout_seconds = self.timeout.as_secs();
-            Action::Restart { process: before.process.clone(), timeout_seconds }
+            Action::Restart {
+                process: before.process.clone(),
+                timeout_seconds,
+                checked: preflight::newest(),
+            }
         };
         let after = self.ask(host, &action).await?;
         if !after.on_trial {

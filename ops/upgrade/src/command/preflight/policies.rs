@@ -1,7 +1,7 @@
 //! Routes whose pods have network policies that do not admit the proxy.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
     net::{IpAddr, SocketAddr},
 };
 
@@ -19,7 +19,7 @@ use kontiki_netproxy::{
     routes::internal_addresses,
 };
 
-use super::{Finding, objects, routes::Routes};
+use super::{Finding, objects, routes::Routes, workloads};
 
 const REMEDY: &str = "admit the label k8s-app=kontiki-ingress of the namespace kube-system, as in \
                       docs/network/policies.md";
@@ -30,7 +30,7 @@ pub(super) async fn find(client: &Client) -> Result<BTreeSet<Finding>> {
         return Ok(BTreeSet::new());
     }
     let routes = Routes::read(client).await?;
-    let blocked = blocked_ports(client, &policies).await?;
+    let blocked = blocked_ports(client, &policies, &routes).await?;
     let findings = routes.backends.into_iter().filter_map(|backend| {
         let pod = blocked.get(&(backend.service.clone(), backend.port))?;
         Some(Finding {
@@ -50,9 +50,11 @@ async fn has_network_plugin(client: &Client) -> Result<bool> {
 }
 
 /// Returns the named ports of Services at which a pod refuses its node's proxy, each with such a pod.
+/// A Service without endpoints is judged by the pods that it will have.
 async fn blocked_ports(
     client: &Client,
     policies: &[NetworkPolicy],
+    routes: &Routes,
 ) -> Result<HashMap<(ObjectKey, String), String>> {
     let system = client.find::<Namespace>("", "kube-system").await?;
     let labels = LabelText::new(&system.and_then(|own| own.metadata.labels).unwrap_or_default());
@@ -69,10 +71,15 @@ async fn blocked_ports(
         pods.iter().flat_map(|pod| pod.addresses.iter().map(move |ip| (*ip, pod))).collect();
 
     let mut blocked = HashMap::new();
+    let mut idle: HashSet<&ObjectKey> = routes.backends.iter().map(|one| &one.service).collect();
     for slice in objects::all::<EndpointSlice>(client).await? {
         let mut slice_labels = slice.metadata.labels.iter().flatten();
         let service = slice_labels.find(|(key, _)| *key == "kubernetes.io/service-name");
         let Some((_, service)) = service else { continue };
+        let service = ObjectKey::new(slice.namespace(), service);
+        if slice.endpoints.iter().flatten().next().is_some() {
+            idle.remove(&service);
+        }
         for port in slice.ports.iter().flatten() {
             let refusing = |text: &String| {
                 let ip = text.parse().ok()?;
@@ -94,7 +101,24 @@ async fn blocked_ports(
                 slice.endpoints.iter().flatten().flat_map(|endpoint| &endpoint.addresses);
             if let Some(pod) = addresses.find_map(refusing) {
                 let name = port.name.clone().unwrap_or_default();
-                blocked.insert((ObjectKey::new(slice.namespace(), service), name), pod);
+                blocked.insert((service.clone(), name), pod);
+            }
+        }
+    }
+
+    idle.retain(|service| by_namespace.contains_key(&*service.namespace));
+    let all = if idle.is_empty() { Vec::new() } else { workloads::all(client).await? };
+    let proxies: Vec<Proxy<'_>> = nodes
+        .values()
+        .map(|addresses| Proxy { addresses, namespace_labels: Some(&labels) })
+        .collect();
+    for service in idle.into_iter().filter_map(|key| routes.services.get(key)) {
+        let policies = &by_namespace[service.namespace()];
+        for port in service.spec.iter().flat_map(|spec| &spec.ports).flatten() {
+            if let Some(pods) = workloads::refusing(service, port, &all, policies, &proxies) {
+                let name = port.name.clone().unwrap_or_default();
+                let problem = format!("{pods} will not admit the proxy");
+                blocked.insert((ObjectKey::from_object(service), name), problem);
             }
         }
     }

@@ -7,7 +7,8 @@ type FakeApi = kontiki_fake_api::FakeApi<Resource>;
 
 /// The collections that exist. The Prometheus operator's are missing.
 const RESOURCES: &str = "configmaps endpointslices gatewayclasses gateways httproutes ingressclasses \
-                         ingresses namespaces networkpolicies nodes pods services";
+                         ingresses namespaces networkpolicies nodes pods services secrets \
+                         daemonsets deployments statefulsets";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Resource(&'static str);
@@ -132,4 +133,58 @@ async fn remedies_end_the_refusal() {
         let text = refusal(&api, &[0, 4, 0], "").await;
         assert_eq!(text.is_empty(), is_admitted, "{peer} {port}: {text}");
     }
+}
+
+#[tokio::test]
+async fn a_service_without_endpoints_is_judged_by_its_future_pods() {
+    let template = "{metadata: {labels: {app: idle, tier: web}}, spec: {containers: [{name: a, \
+                    ports: [{name: http, containerPort: 8080}]}]}}";
+    let of_workload = "the pods of deployment/shop/idle will not";
+    let of_selector = "the pods that it selects will not";
+    for (has_workload, target, selected, port, problem) in [
+        (true, "http", "tier: web", "8080", None),
+        (true, "http", "tier: web", "80", Some(of_workload)),
+        (true, "8080", "tier: db", "8080", Some(of_workload)),
+        (false, "8080", "app: idle", "8080", None),
+        (false, "8080", "app: idle", "80", Some(of_selector)),
+        (false, "http", "app: idle", "8080", None),
+        (false, "http", "app: idle", "http", None),
+        (false, "http", "app: other", "8080", Some(of_selector)),
+    ] {
+        let api = cluster();
+        let ports = format!("ports: [{{port: 80, targetPort: {target}}}]");
+        put(&api, &format!("services plain spec: {{selector: {{app: idle}}, {ports}}}"));
+        if has_workload {
+            let spec = format!("{{replicas: 0, selector: {{}}, template: {template}}}");
+            put(&api, &format!("deployments idle spec: {spec}"));
+        }
+        let pods = format!("podSelector: {{matchLabels: {{{selected}}}}}");
+        let rules = format!("ingress: [{{ports: [{{port: {port}}}]}}]");
+        put(&api, &format!("networkpolicies open spec: {{{pods}, {rules}}}"));
+        let text = refusal(&api, &[0, 4, 0], "").await;
+        let found = text.split_once("ingress/shop/fine: behind Service shop/plain, ");
+        let found = found.and_then(|(_, rest)| rest.split(" admit").next());
+        assert_eq!(found, problem, "{has_workload} {target} {selected} {port}");
+    }
+}
+
+#[tokio::test]
+async fn a_server_on_trial_runs_the_checks_that_the_command_has_not_run() {
+    let check = async |api: &FakeApi, checked: &str, old: &str| {
+        let action = format!(r#""type": "restart", "process": "a", "timeoutSeconds": 25{checked}"#);
+        let order = format!(r#"{{"id": "1", "hosts": ["s1"], "action": {{{action}}}}}"#);
+        let order = k8s_openapi::ByteString(order.into_bytes());
+        let secret = kontiki_json::json!({
+            "metadata": {"name": "kontiki-upgrade"},
+            "data": {"order": order},
+        });
+        api.put("/api/v1/namespaces/kube-system/secrets/kontiki-upgrade", secret);
+        let own = std::path::Path::new("/usr/bin/kontiki.next");
+        crate::trial::check(&api.client(), || Ok(old.to_owned()), own).await
+    };
+    let refusal = check(&cluster(), "", "0.4.0").await.unwrap_err().to_string();
+    expect![["its changed defaults would stop objects of this cluster; run the new release's command on that host: `/usr/bin/kontiki.next upgrade`"]].assert_eq(&refusal);
+    check(&cluster(), &format!(r#", "checked": {:?}"#, newest()), "0.4.0").await.unwrap();
+    check(&cluster(), "", "99.0.0").await.unwrap();
+    check(&FakeApi::default(), "", "0.4.0").await.unwrap();
 }
