@@ -15,6 +15,7 @@
 //! both nodes then switch to the tunnel.
 
 mod condition;
+mod hop_limits;
 mod link_changes;
 mod mode;
 mod peer;
@@ -31,6 +32,7 @@ pub use kontiki_api::pod_network::Mode;
 
 pub use self::service::{Options, Service};
 pub(crate) use self::{
+    hop_limits::OTHERS_HOP_LIMIT,
     mode::follow as follow_mode,
     peer::{NETWORKS_ANNOTATION, NO_NETWORKS},
 };

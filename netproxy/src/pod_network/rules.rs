@@ -189,7 +189,13 @@ fn drop_from_others() -> Vec<String> {
     vec![format!("{ours} ip saddr != @nodes4 drop"), format!("{ours} ip6 saddr != @nodes6 drop")]
 }
 
-fn chain(name: &str, kind: &str, hook: &str, priority: &str, rules: &[String]) -> String {
+pub(super) fn chain(
+    name: &str,
+    kind: &str,
+    hook: &str,
+    priority: &str,
+    rules: &[String],
+) -> String {
     let head = format!("type {kind} hook {hook} priority {priority}; policy accept;");
     add_chain(TABLE, name, Some(&head), rules) + "\n"
 }

@@ -71,6 +71,11 @@ enum Error {
     Routes(#[source] kontiki_netlink::Error),
     #[error("cannot write the rules of the pod network")]
     Rules(#[source] command::Error),
+    #[error(
+        "network policies take all that has this node's address for the built-in Ingress, because \
+         the node cannot set hop limits: run it outside of a user namespace"
+    )]
+    HopLimits(#[source] command::Error),
 }
 
 /// The pod network of a node.

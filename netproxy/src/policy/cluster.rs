@@ -306,8 +306,10 @@ impl Cluster {
     pub fn elements_at(&self, members: &Members, address: IpAddr) -> Vec<Element> {
         let Some(set) = members.set() else { return Vec::new() };
         let found = match self.owner(address) {
-            _ if self.proxy.contains(&address) && self.own_proxy().is_selected_by(&set) => {
-                set.elements(address, &[])
+            _ if members.are_proxies => {
+                let is_proxy =
+                    self.proxy.contains(&address) && self.own_proxy().is_selected_by(&set);
+                if is_proxy { set.elements(address, &[]) } else { Vec::new() }
             }
             Some(pod) if self.selects(&set, pod) => set.elements(address, &pod.ports),
             // The feed is not used for this node's own range, because the node learns about its
@@ -378,8 +380,10 @@ mod tests {
         ] {
             let [spaces, selector] = [namespaces, pods].map(|text| Selector::parse(text).unwrap());
             let peers = Arc::new(Peers::Pods(Namespaces::Matching(spaces), selector));
-            let elements = cluster.elements(&Members { peers, port: None }, Family::V4);
-            assert_eq!(elements.len(), count, "{namespaces}; {pods}");
+            let mut holding = Members::of(&peers);
+            holding.retain(|members| !cluster.elements(members, Family::V4).is_empty());
+            assert_eq!(holding.len(), count, "{namespaces}; {pods}");
+            assert!(holding.iter().all(|members| members.are_proxies), "{namespaces}; {pods}");
         }
     }
 }

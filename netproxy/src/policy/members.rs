@@ -19,9 +19,20 @@ pub struct Members {
     pub peers: Arc<Peers>,
     /// A named port. If it is set, each peer is paired with its own number for that name.
     pub port: Option<(Protocol, String)>,
+    /// Whether the set has the proxies among the peers instead of the pods. They are kept apart,
+    /// because a node's address alone does not show that its proxy is connecting.
+    pub are_proxies: bool,
 }
 
 impl Members {
+    /// Returns the sets that together hold the peers: one, and another if they name the proxy.
+    pub(super) fn of(peers: &Arc<Peers>) -> Vec<Members> {
+        let members = Members { peers: peers.clone(), port: None, are_proxies: false };
+        let names_proxy = members.set().is_some_and(|set| set.names_proxy());
+        let proxies = names_proxy.then(|| Members { are_proxies: true, ..members.clone() });
+        std::iter::once(members).chain(proxies).collect()
+    }
+
     /// Returns the feed's set that supplies the elements. Returns `None` if the peers are address
     /// ranges or everyone and no port is named, because the elements then depend on no pod.
     pub(super) fn set(&self) -> Option<PeerSet> {

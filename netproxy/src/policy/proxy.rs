@@ -1,8 +1,8 @@
 //! What policies allow the built-in proxy on a pod's own node.
 //!
-//! The proxy of another node arrives with that node's address, and is judged by it. On the pod's own
-//! node it has the address of the pod's gateway, like probes, which must always pass. So the table
-//! recognises its packets by their hop limit, and applies the rules that its node's address would get.
+//! The proxy of another node arrives with that node's address. On the pod's own node it has the
+//! address of the pod's gateway, like probes, which must always pass. So the table recognises its
+//! packets by their hop limit, and applies the rules that it would get from any other node.
 
 use std::net::{IpAddr, SocketAddr};
 

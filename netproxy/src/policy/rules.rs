@@ -39,12 +39,14 @@ pub(super) fn permissions<'a>(
 }
 
 fn from_rule(rule: &Rule, pod: &PodInfo, direction: Direction) -> Vec<Permission> {
-    let members = |peers: &Arc<Peers>| {
-        (**peers != Peers::Everyone).then(|| Members { peers: peers.clone(), port: None })
+    let allow = |peers: &Arc<Peers>, ports: Option<Vec<PortRange>>| {
+        Members::of(peers).into_iter().map(move |members| Permission {
+            members: (*members.peers != Peers::Everyone).then_some(members),
+            ports: ports.clone(),
+        })
     };
     let Some(ports) = &rule.ports else {
-        let all = |peers| Permission { members: members(peers), ports: None };
-        return rule.peers.iter().map(all).collect();
+        return rule.peers.iter().flat_map(|peers| allow(peers, None)).collect();
     };
     let (mut numbers, mut names) = (Vec::new(), Vec::new());
     for port in ports {
@@ -61,11 +63,11 @@ fn from_rule(rule: &Rule, pod: &PodInfo, direction: Direction) -> Vec<Permission
     let mut permissions = Vec::new();
     for peers in &rule.peers {
         if !numbers.is_empty() {
-            let ports = Some(numbers.clone());
-            permissions.push(Permission { members: members(peers), ports });
+            permissions.extend(allow(peers, Some(numbers.clone())));
         }
         permissions.extend(names.iter().map(|name| {
-            let members = Members { peers: peers.clone(), port: Some(name.clone()) };
+            let port = Some(name.clone());
+            let members = Members { peers: peers.clone(), port, are_proxies: false };
             Permission { members: Some(members), ports: None }
         }));
     }

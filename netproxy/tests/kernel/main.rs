@@ -14,6 +14,7 @@ mod pod_network;
 mod policies;
 mod policy_world;
 mod probes;
+mod proxy_peer;
 mod routes;
 mod wireguard;
 mod world;

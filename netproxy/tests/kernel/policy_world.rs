@@ -203,13 +203,24 @@ pub(crate) fn reaches(from: &str, to: SocketAddr, is_udp: bool, expected: bool) 
 
 /// Whether a TCP connection of the node's proxy gets through.
 pub(crate) fn proxy_reaches(to: SocketAddr, expected: bool) -> bool {
-    let attempt = || -> io::Result<()> {
+    open_with_hop_limit("node", to, PROXY_HOP_LIMIT, expected).is_ok()
+}
+
+/// Opens a TCP connection whose packets start with a hop limit.
+pub(crate) fn open_with_hop_limit(
+    from: &str,
+    to: SocketAddr,
+    limit: u32,
+    expected: bool,
+) -> io::Result<TcpStream> {
+    within(from, || {
         let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
-        socket.set_ttl_v4(PROXY_HOP_LIMIT)?;
+        socket.set_ttl_v4(limit)?;
         if to.is_ipv6() {
-            socket.set_unicast_hops_v6(PROXY_HOP_LIMIT)?;
+            socket.set_unicast_hops_v6(limit)?;
         }
-        socket.connect_timeout(&to.into(), if expected { PATIENCE } else { DENIED })
-    };
-    attempt().is_ok()
+        socket.connect_timeout(&to.into(), if expected { PATIENCE } else { DENIED })?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        Ok(socket.into())
+    })
 }

@@ -42,7 +42,7 @@ ip -6 rule add to fd02::11 lookup 9 priority 9; ip -6 rule add to fd42:0:0:2::5 
 ";
 
 /// Starts a node with a `/run/wireguard` of its own.
-fn start(name: &'static str, private: &str, api: &FakeApi) {
+fn start_node(name: &'static str, private: &str, api: &FakeApi) {
     let started = within(name, || {
         #[expect(unsafe_code, reason = "a system call on the calling thread alone")]
         let unshared = unsafe { libc::unshare(libc::CLONE_NEWNS) };
@@ -57,6 +57,21 @@ fn start(name: &'static str, private: &str, api: &FakeApi) {
     started.expect("the node starts");
 }
 
+/// Starts both nodes, each with a server of its own.
+pub(crate) fn start() -> [FakeApi; 2] {
+    let mut nodes = [node(1), node(2)];
+    for (node, [_, public]) in nodes.iter_mut().zip(KEYS) {
+        node["metadata"]["annotations"]["kontiki.dev/wireguard-public-key"] = public.into();
+    }
+    let apis = [api_with(&[("nodes", &nodes)]), api_with(&[("nodes", &nodes)])];
+    for (index, name) in ["n1", "n2"].into_iter().enumerate() {
+        start_node(name, KEYS[index][0], &apis[index]);
+        let list = format!("netns exec {name} nft list ruleset");
+        until("the rules are written", || ip(&list).contains("chain unencrypted"));
+    }
+    apis
+}
+
 #[test]
 fn packets_of_pods_and_copies_never_leave_unencrypted() {
     inside(|| {
@@ -64,16 +79,7 @@ fn packets_of_pods_and_copies_never_leave_unencrypted() {
         serve("n2", PORT);
         serve("n2", COPY_PORT);
         serve("pod2", PORT);
-        let mut nodes = [node(1), node(2)];
-        for (node, [_, public]) in nodes.iter_mut().zip(KEYS) {
-            node["metadata"]["annotations"]["kontiki.dev/wireguard-public-key"] = public.into();
-        }
-        let apis = [api_with(&[("nodes", &nodes)]), api_with(&[("nodes", &nodes)])];
-        for (index, name) in ["n1", "n2"].into_iter().enumerate() {
-            start(name, KEYS[index][0], &apis[index]);
-            let list = format!("netns exec {name} nft list ruleset");
-            until("the rules are written", || ip(&list).contains("chain unencrypted"));
-        }
+        let _apis = start();
         let targets = ["10.42.2.5", "10.2.0.11", "[fd42:0:0:2::5]", "[fd02::11]"];
         let all_answer = || targets.iter().all(|to| ask("pod1", to).is_ok());
         until("the tunnel works", all_answer);

@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, fs, net::SocketAddr, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use kontiki_api::{
+    ingress::PROXY_HOP_LIMIT,
     k8s_openapi::api::core::v1::{Node, Pod, Service},
     typed::Object,
 };
@@ -16,6 +17,7 @@ use kontiki_lab::{
     progress::Progress,
     view::{View, is_ready, node_of},
 };
+use socket2::{Domain, Socket, Type};
 use tokio::time::Instant;
 
 const SERVER: &str = "s1";
@@ -179,7 +181,16 @@ async fn check_policy(cluster: &Cluster, view: &View) -> Result<()> {
         "podSelector": {"matchLabels": {"k8s-app": "kontiki-ingress"}},
     }]);
     cluster.apply(&policy.to_string())?;
-    cluster.eventually("w2 is allowed as the Ingress", STEP_MAX, async || ask("w2").is_ok()).await
+    let network = cluster.lab().host("w2")?.network()?;
+    let connect_as_proxy = || {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.set_ttl_v4(PROXY_HOP_LIMIT)?;
+        socket.connect_timeout(&target.into(), Duration::from_secs(1))
+    };
+    let is_allowed = async || network.run(connect_as_proxy).is_ok();
+    cluster.eventually("the Ingress of w2 is allowed", STEP_MAX, is_allowed).await?;
+    ensure!(ask("w2").is_err(), "another program of w2 is allowed as the Ingress");
+    Ok(())
 }
 
 /// Waits until everything reaches everything.

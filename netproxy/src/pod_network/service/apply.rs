@@ -6,10 +6,11 @@ use kontiki_base::errors::error_chain;
 use super::{Error, Outputs, Service};
 use crate::{
     annotation::Annotation,
+    command,
     health::WRITE_ALLOWANCE,
     plan::Family,
     pod_network::{
-        Mode, Options,
+        Mode, Options, hop_limits,
         peer::{NO_NETWORKS, Peer, address},
         plan::{self, Local, Plan},
         probe::Targets,
@@ -139,15 +140,25 @@ impl Service {
         };
         let text = rules.text();
         self.lag.begin_after(WRITE_ALLOWANCE);
-        if text != self.written.rules
-            && let Err(error) = self.table.replace(&text).await
-        {
-            self.lag.begin();
-            errors.push(Error::Rules(error));
-            return;
+        if let Err(refusal) = self.replace_table(text.clone() + &hop_limits::text()).await {
+            // In a user namespace, recent kernels refuse rules that change headers. Pods need the
+            // other rules all the same.
+            if let Err(error) = self.replace_table(text).await {
+                self.lag.begin();
+                errors.push(Error::Rules(error));
+                return;
+            }
+            errors.push(Error::HopLimits(refusal));
         }
-        self.written.rules = text;
         self.lag.end();
+    }
+
+    async fn replace_table(&mut self, text: String) -> Result<(), command::Error> {
+        if text != self.written.rules {
+            self.table.replace(&text).await?;
+            self.written.rules = text;
+        }
+        Ok(())
     }
 
     /// Removes tunnels that an earlier plan or process has left.

@@ -163,6 +163,9 @@ fn definition(id: ChainId, content: &Content, sets: &Sets) -> String {
         if let Some((name, kind)) = set.map(|set| sets.describe(set)) {
             let ports = if kind == Kind::Ports { format!(" . {has_ports}") } else { String::new() };
             let _ = write!(rule, "{ip} {peer}{ports} @{name} ");
+            if kind == Kind::Proxies && id.direction == Direction::Ingress {
+                rule += &frame::from_proxy(id.family);
+            }
         }
         let Some(ports) = ports else { return vec![rule + "return"] };
         // One rule per protocol. For a set of protocols with port ranges, nft 1.0.6 converts the byte

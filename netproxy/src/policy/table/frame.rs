@@ -6,7 +6,9 @@ use ipnet::IpNet;
 use kontiki_api::ingress::PROXY_HOP_LIMIT;
 
 use super::TABLE;
-use crate::{nftables::add_chain, plan::Family, policy::cluster::Direction};
+use crate::{
+    nftables::add_chain, plan::Family, pod_network::OTHERS_HOP_LIMIT, policy::cluster::Direction,
+};
 
 /// The name prefix of the chains and maps that judge the node's own proxy.
 const PROXY: &str = "proxy";
@@ -118,12 +120,25 @@ fn judge(family: Family, direction: Direction) -> String {
 fn judge_proxy(family: Family) -> String {
     let ip = ip(family);
     let digit = digit(family);
-    let field = if family == Family::V4 { "ttl" } else { "hoplimit" };
+    let limit = hop_limit(family);
     // The node's own range contains an address of the node itself.
     format!(
-        "{ip} {field} {PROXY_HOP_LIMIT} {ip} daddr @local{digit} fib daddr type != local \
+        "{limit} {PROXY_HOP_LIMIT} {ip} daddr @local{digit} fib daddr type != local \
          jump {PROXY}{digit}"
     )
+}
+
+/// Matches the packets of another node's proxy among those with that node's address. That node
+/// lowers the hop limit of the others only if it sends them to a pod, and not to a port of this node.
+pub(super) fn from_proxy(family: Family) -> String {
+    format!("{} > {OTHERS_HOP_LIMIT} ct status ! dnat ", hop_limit(family))
+}
+
+fn hop_limit(family: Family) -> &'static str {
+    match family {
+        Family::V4 => "ip ttl",
+        Family::V6 => "ip6 hoplimit",
+    }
 }
 
 fn own_address(family: Family, direction: Direction) -> String {

@@ -45,6 +45,7 @@ impl Set {
         match (&*self.members.peers, &self.members.port) {
             (_, Some(_)) => Kind::Ports,
             (Peers::Addresses(_), None) => Kind::Blocks,
+            _ if self.members.are_proxies => Kind::Proxies,
             _ => Kind::Pods,
         }
     }
@@ -55,6 +56,8 @@ impl Set {
 pub(super) enum Kind {
     /// Addresses of pods.
     Pods,
+    /// Addresses of nodes, for their proxies.
+    Proxies,
     /// Addresses of pods with a protocol and port.
     Ports,
     /// Ranges of addresses.
@@ -65,6 +68,7 @@ impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Kind::Pods => "pods",
+            Kind::Proxies => "proxies",
             Kind::Ports => "ports",
             Kind::Blocks => "blocks",
         })
