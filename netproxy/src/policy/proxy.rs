@@ -35,10 +35,29 @@ impl Proxy<'_> {
         address: SocketAddr,
         protocol: Protocol,
     ) -> bool {
-        let policies: Vec<Policy> = policies.iter().map(|policy| Policy::new(policy)).collect();
-        let ingress = rules::permissions(pod, policies.iter(), Direction::Ingress);
+        ingress(pod, policies).is_none_or(|all| self.is_admitted(&all, address, protocol))
+    }
+
+    /// Like [`Self::reaches`], if only the proxy's label admits it. All else that has its node's
+    /// address is then refused.
+    pub fn reaches_alone(
+        self,
+        pod: &PodInfo,
+        policies: &[&NetworkPolicy],
+        address: SocketAddr,
+        protocol: Protocol,
+    ) -> bool {
+        let Some(all) = ingress(pod, policies) else { return false };
+        let (by_label, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|permission| {
+            permission.members.as_ref().is_some_and(|members| members.set().is_some())
+        });
+        self.is_admitted(&by_label, address, protocol)
+            && !self.is_admitted(&others, address, protocol)
+    }
+
+    fn is_admitted(self, ingress: &[Permission], address: SocketAddr, protocol: Protocol) -> bool {
         let family = Family::from_address(address.ip());
-        let Some(own) = ingress.and_then(|all| self.permissions(&all, family)) else { return true };
+        let Some(own) = self.permissions(ingress, family) else { return true };
         let has_port = |range: &PortRange| {
             range.protocol == protocol && (range.first..=range.last).contains(&address.port())
         };
@@ -72,4 +91,9 @@ impl Proxy<'_> {
         let mut own = self.addresses.iter().filter(|own| Family::from_address(**own) == family);
         own.any(|own| ranges.iter().any(|range| range.contains(*own)))
     }
+}
+
+fn ingress(pod: &PodInfo, policies: &[&NetworkPolicy]) -> Option<Vec<Permission>> {
+    let policies: Vec<Policy> = policies.iter().map(|policy| Policy::new(policy)).collect();
+    rules::permissions(pod, policies.iter(), Direction::Ingress)
 }

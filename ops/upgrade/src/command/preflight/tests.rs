@@ -78,7 +78,7 @@ async fn refusal(api: &FakeApi, release: &[u32], accepted: &str) -> String {
 #[tokio::test]
 async fn objects_that_would_stop_are_named_with_their_remedies() {
     expect![[r#"
-        network-policies: Network policies hold against the proxy of a pod's own node too.
+        network-policies: Network policies hold against the proxy of a pod's own node, and its label admits nothing else.
           httproute/shop/shop: behind Service shop/web, pod web-1 does not admit the proxy at port 8080
             Remedy: admit the label k8s-app=kontiki-ingress of the namespace kube-system, as in docs/network/policies.md
           ingress/shop/admin: behind Service shop/web, pod web-1 does not admit the proxy at port 8080
@@ -132,6 +132,26 @@ async fn remedies_end_the_refusal() {
         put(&api, "configmaps prometheus data: {config: 'job_name: a'}");
         let text = refusal(&api, &[0, 4, 0], "").await;
         assert_eq!(text.is_empty(), is_admitted, "{peer} {port}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn a_service_whose_clients_have_passed_for_the_proxy_is_named() {
+    let label = "{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kontiki-ingress}}}";
+    let both = format!("{label}, {{ipBlock: {{cidr: 192.0.2.0/24}}}}");
+    for (peers, spec, is_named) in [
+        (label, "type: NodePort", true),
+        (label, "type: LoadBalancer, externalTrafficPolicy: Local", false),
+        (label, "type: ClusterIP", false),
+        (&both, "type: NodePort", false),
+    ] {
+        let api = cluster();
+        put(&api, "nodes n2 status: {addresses: [{type: InternalIP, address: 192.0.2.2}]}");
+        let rule = format!("{{from: [{peers}]}}");
+        put(&api, &format!("networkpolicies open spec: {{podSelector: {{}}, ingress: [{rule}]}}"));
+        put(&api, &format!("services web spec: {{{spec}, ports: [{{name: http, port: 80}}]}}"));
+        let text = refusal(&api, &[0, 4, 0], "").await;
+        assert_eq!(text.contains("service/shop/web:"), is_named, "{peers}; {spec}: {text}");
     }
 }
 
