@@ -141,7 +141,7 @@ impl Context {
             runtime.clone(),
             cache.tokens.clone(),
         );
-        volumes::set_reserve(disk_reserve(&options));
+        volumes::set_reserve(disk_reserve(&options, &DISK_SPACE));
         let volumes = VolumeManager::open(
             volumes::Options {
                 paths: paths.clone(),
@@ -195,12 +195,13 @@ impl Context {
     }
 }
 
-fn disk_reserve(options: &Options) -> volumes::Reserve {
+const DISK_SPACE: [Signal; 2] = [Signal::NodeFsAvailable, Signal::ImageFsAvailable];
+
+/// Maps the capacity of a disk to the highest threshold, hard or soft, of these signals.
+pub(super) fn disk_reserve(options: &Options, signals: &[Signal]) -> volumes::Reserve {
     let soft = options.eviction_soft.iter().map(|soft| soft.threshold);
     let mut thresholds = Vec::from_iter(soft.chain(options.eviction_hard.iter().copied()));
-    thresholds.retain(|threshold| {
-        matches!(threshold.signal, Signal::NodeFsAvailable | Signal::ImageFsAvailable)
-    });
+    thresholds.retain(|threshold| signals.contains(&threshold.signal));
     Box::new(move |capacity| {
         thresholds.iter().map(|threshold| threshold.amount(capacity)).max().unwrap_or(0)
     })
@@ -210,7 +211,7 @@ fn archive_options(options: &Options) -> archives::Options {
     archives::Options {
         directory: options.image_archive_dir.clone(),
         records_file: options.data_dir.join("image-archives.json"),
-        reserve: disk_reserve(options),
+        reserve: disk_reserve(options, &DISK_SPACE),
     }
 }
 

@@ -14,6 +14,7 @@ mod limits;
 mod signals;
 pub mod thresholds;
 mod usage;
+mod volume_room;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -97,7 +98,7 @@ pub async fn monitor(context: Arc<Context>) {
         Box::pin(evictions.follow_thresholds()),
         Box::pin(limits::enforce(evictions)),
         Box::pin(full_disk::guard(evictions)),
-        Box::pin(full_disk::limit_volumes(evictions)),
+        Box::pin(volume_room::limit(evictions)),
         Box::pin(clean_up::follow(evictions)),
         Box::pin(evictions.growth.follow(&evictions.context)),
     );

@@ -98,32 +98,15 @@ pub(super) async fn guard(evictions: &Evictions) {
     }
 }
 
-/// Stops local volumes from growing before pods have to be killed.
-pub(super) async fn limit_volumes(evictions: &Evictions) {
-    let options = &evictions.context.options;
-    let directory = options.paths().local_volumes();
-    let has_store = options.store_dir.as_ref().is_some_and(|store| share_disk(store, &directory));
-    let hard = options.eviction_hard.iter().copied().find(|threshold| threshold.signal == SIGNAL);
-    let hard = hard.filter(|_| share_disk(&options.data_dir, &directory));
-    let floor = move |capacity| volume_floor(capacity, has_store, hard.as_ref());
-    evictions.context.volumes.clone().limit_local_volumes(floor).await;
-}
-
-fn share_disk(one: &Path, other: &Path) -> bool {
+pub(super) fn share_disk(one: &Path, other: &Path) -> bool {
     let device =
         |path: &Path| path.ancestors().find_map(|path| path.metadata().ok()).map(|own| own.dev());
     device(one) == device(other)
 }
 
-/// Returns the bytes that local volumes must leave free: the minimum, and a margin for writes that
-/// are under way.
-fn volume_floor(capacity: u64, has_store: bool, hard: Option<&Threshold>) -> u64 {
-    minimum(capacity, has_store, hard) + (capacity / 40).min(512 << 20)
-}
-
 /// Returns the bytes that pods must leave free. If a store shares the disk, this is twice the
 /// reserve below which the store refuses writes, regardless of the eviction thresholds.
-fn minimum(capacity: u64, has_store: bool, hard: Option<&Threshold>) -> u64 {
+pub(super) fn minimum(capacity: u64, has_store: bool, hard: Option<&Threshold>) -> u64 {
     if has_store {
         (capacity / 10).min(2 << 30)
     } else {
@@ -250,7 +233,6 @@ mod tests {
             (1 << 40, false, Some(&hard), 512 << 20),
         ] {
             assert_eq!(minimum(capacity, has_store, hard), expected);
-            assert!(volume_floor(capacity, has_store, hard) > expected);
         }
     }
 

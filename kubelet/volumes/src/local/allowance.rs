@@ -59,12 +59,13 @@ impl VolumeManager {
     /// to the bytes that they must leave free.
     pub async fn limit_local_volumes(
         self: Arc<Self>,
-        floor: impl Fn(u64) -> u64 + Copy + Send + 'static,
+        floor: impl Fn(u64) -> u64 + Clone + Send + 'static,
     ) {
         // An earlier kubelet may have left limits.
         let mut may_have_limits = true;
         loop {
             let manager = self.clone();
+            let floor = floor.clone();
             let checked = in_background(move || manager.check_room(floor, may_have_limits)).await;
             may_have_limits = checked.unwrap_or(false);
             sleep(if may_have_limits { NEAR_INTERVAL } else { FAR_INTERVAL }).await;
