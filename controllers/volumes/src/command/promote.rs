@@ -13,7 +13,7 @@ use kontiki_json::json;
 use kontiki_replication::{Copies, Record, Request, Risk, Side, Standby, StoredRecord};
 use tokio::{
     signal::unix::{SignalKind, signal},
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::bound_volume;
@@ -56,19 +56,14 @@ impl Promote {
                 "the disk of {node} was set back, so its copy lacks writes. With --force, those are \
                  lost for good, and the other copy is overwritten. To keep them, promote the other node"
             );
-            store(client, &volume, &stored.with_older_writer(side)).await?;
+            promote_older(client, &volume, node, side).await?;
         } else if let Some(record) = promoted(&copies, node, self.force)? {
             // The leader would repeat its own request, so only a forced one can be cancelled.
             let only_cancels = node == copies.writer && copies.risk() == Some(Risk::Behind);
-            let is_lost =
-                !only_cancels && taints::is_unreachable(&client.get::<Node>("", node).await?);
-            ensure!(!is_lost, "node {node} is unreachable; start it first");
-            match write(client, &volume, record).await {
-                Err(error) if error.is_conflict() => {
-                    bail!("volume {name} has just changed; run the command again");
-                }
-                written => written?,
+            if !only_cancels {
+                require_reachable(client, node).await?;
             }
+            decide(client, &volume, &stored.with_record(record)).await?;
             if copies.record.is_restored {
                 return session.output.line(&format!(
                     "claim {key} is given to node {node}; if no pod starts there, its copy is not \
@@ -122,6 +117,55 @@ impl Promote {
     }
 }
 
+/// Makes a copy that was set back the writer, and waits until its node has followed. This cannot be
+/// taken back, because the other node gives up its copy as soon as it reads the record.
+async fn promote_older(
+    client: &Client,
+    volume: &PersistentVolume,
+    node: &str,
+    side: Side,
+) -> Result<()> {
+    require_reachable(client, node).await?;
+    let stored = StoredRecord::read(volume).expect("the record was read before");
+    decide(client, volume, &stored.with_older_writer(side)).await?;
+    let pending =
+        || format!("the copy on {node} is chosen for good, but that node has not taken it yet");
+    let deadline = Instant::now() + ANSWER_MAX;
+    while Instant::now() < deadline {
+        sleep(INTERVAL).await;
+        let volume = match client.get::<PersistentVolume>("", volume.name()).await {
+            Err(error) if error.is_transient() => continue,
+            read => read.with_context(pending)?,
+        };
+        let stored = StoredRecord::read(&volume).context("the volume's record is gone")?;
+        ensure!(
+            stored.record.is_writer(side),
+            "the other copy was promoted in the meantime; see `kontiki volume list`"
+        );
+        // The choice has cleared this mark, and only the copy's node writes it again.
+        if stored.marks[side as usize] > 0 {
+            return Ok(());
+        }
+    }
+    bail!("{}; see its log", pending())
+}
+
+async fn require_reachable(client: &Client, node: &str) -> Result<()> {
+    let is_lost = taints::is_unreachable(&client.get::<Node>("", node).await?);
+    ensure!(!is_lost, "node {node} is unreachable; start it first");
+    Ok(())
+}
+
+/// Stores the administrator's choice, unless the volume has changed since it was checked.
+async fn decide(client: &Client, volume: &PersistentVolume, stored: &StoredRecord) -> Result<()> {
+    match store(client, volume, stored).await {
+        Err(error) if error.is_conflict() => {
+            bail!("volume {} has just changed; run the command again", volume.name())
+        }
+        written => Ok(written?),
+    }
+}
+
 /// Returns the record that lets `node` become the writer, or `None` if it is that already.
 fn promoted(copies: &Copies<'_>, node: &str, is_forced: bool) -> Result<Option<Record>> {
     let Copies { writer, standby, record, .. } = *copies;
@@ -171,9 +215,40 @@ async fn store(
 
 #[cfg(test)]
 mod tests {
-    use kontiki_replication::Side;
-
     use super::*;
+    use crate::fake::Fake;
+
+    #[tokio::test(start_paused = true)]
+    async fn copy_that_was_set_back_counts_as_promoted_once_its_node_has_followed() {
+        let fake = Fake::new();
+        let client = fake.client();
+        let read = async || client.get::<PersistentVolume>("", "v").await.unwrap();
+        let set = |stored: &StoredRecord| {
+            let patch = json!({"metadata": {"annotations": {RECORD: stored.encode_next()}}});
+            fake.set::<PersistentVolume>("v", &patch);
+        };
+        let promote = async || promote_older(&client, &read().await, "n1", Side::First).await;
+        let set_back =
+            StoredRecord { marks: [5, 5], set_back: [true, false], ..StoredRecord::new(0) };
+        set(&set_back);
+
+        let taint = json!({"key": taints::UNREACHABLE, "effect": "NoSchedule"});
+        fake.set::<Node>("n1", &json!({"spec": {"taints": [taint]}}));
+        assert!(promote().await.unwrap_err().to_string().contains("is unreachable"));
+        assert_eq!(StoredRecord::read(&read().await).unwrap().marks, [5, 5]);
+
+        fake.set::<Node>("n1", &json!({"spec": {"taints": []}}));
+        assert!(promote().await.unwrap_err().to_string().contains("has not taken it yet"));
+
+        set(&set_back);
+        let follow = async {
+            sleep(ANSWER_MAX / 2).await;
+            let mut stored = StoredRecord::read(&read().await).unwrap();
+            stored.marks[0] = 3;
+            set(&stored);
+        };
+        tokio::join!(promote(), follow).0.unwrap();
+    }
 
     #[test]
     fn copy_that_may_be_behind_is_promoted_only_by_force() {
