@@ -229,7 +229,10 @@ fn tables(overview: &Overview, now: Timestamp) -> String {
             backup.notes.join(", "),
         ]
     }));
-    let backups = columns(&backups);
+    let mut backups = columns(&backups);
+    if let Some(snapshot) = &overview.before_upgrade {
+        backups = format!("{backups}\nLocal snapshot from before an upgrade: {snapshot}\n");
+    }
     if let Some(folder) = &overview.local_folder {
         return format!("{backups}\n{}\n", local_note(folder));
     }

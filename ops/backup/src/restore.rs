@@ -101,12 +101,7 @@ async fn read(session: &Session, arguments: &Arguments) -> Result<BackupContents
         let passphrase = arguments.passphrase.read()?;
         return file::read(session, path, passphrase.as_deref(), takes_single_objects).await;
     }
-    let only = takes_single_objects.to_string();
-    let query = [("backup", backup), ("namespace", &session.namespace), ("only", &only)];
-    Ok(BackupContents {
-        is_latest: backup == "latest",
-        ..BackupContents::read(session, &query).await?
-    })
+    BackupContents::of_namespace(session, backup, takes_single_objects).await
 }
 
 #[derive(Debug, Default)]

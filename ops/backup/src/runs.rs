@@ -65,6 +65,8 @@ pub(crate) struct Overview {
     pub(crate) left_out: Vec<String>,
     /// Where the backups are, if they are a server's local snapshots.
     pub(crate) local_folder: Option<String>,
+    /// If the backups are a destination's: the answering server's snapshot from before an upgrade.
+    pub(crate) before_upgrade: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

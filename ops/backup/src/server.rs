@@ -132,7 +132,15 @@ pub fn start(
         server: server.clone(),
         local: local.clone(),
     };
-    let backups = reader::start(api, store, config, contents.clone(), destination.clone(), damage);
+    let backups = reader::start(
+        api,
+        store,
+        config,
+        contents.clone(),
+        destination.clone(),
+        local.clone(),
+        damage,
+    );
     let endpoint = Endpoint {
         store: store.clone(),
         server: server.clone(),

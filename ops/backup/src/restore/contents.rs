@@ -63,6 +63,20 @@ impl BackupContents {
         bail!("the server stopped while it read the backup; try again")
     }
 
+    /// Has a server read the session's namespace from the backup that a selector names.
+    pub(super) async fn of_namespace(
+        session: &Session,
+        backup: &str,
+        takes_single_objects: bool,
+    ) -> Result<BackupContents> {
+        let only = takes_single_objects.to_string();
+        let query = [("backup", backup), ("namespace", &session.namespace), ("only", &only)];
+        Ok(BackupContents {
+            is_latest: backup == "latest",
+            ..BackupContents::read(session, &query).await?
+        })
+    }
+
     pub(super) fn objects_of_kind(&self, kind: &'static str) -> impl Iterator<Item = &Value> {
         self.objects.iter().filter(move |object| plan::kind(object) == kind)
     }

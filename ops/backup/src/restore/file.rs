@@ -1,4 +1,4 @@
-//! Reads a namespace from a local file that `kontiki snapshot save` wrote.
+//! Reads a namespace from a local file that `kontiki snapshot save` wrote, or from a local snapshot.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 use super::contents::BackupContents;
 use crate::{
     encrypted_state,
-    server::{name::Name, reader::namespace},
+    server::{local, name::Name, reader::namespace},
 };
 
 /// Reads the file. It contains no volume data, so volumes get their data from the last scheduled
@@ -28,12 +28,22 @@ pub(super) async fn read(
     let backup =
         Unpacked::new(decrypted.as_ref().map_or(path, NamedTempFile::path), directory.path())?;
     drop(decrypted);
-    let keys = namespace::data_keys(&backup, None, passphrase)?;
-    let objects = namespace::objects(&backup, &keys, &session.namespace)?;
+    let is_local = local::is_local(&backup.inspection);
+    let keys = if is_local {
+        local::keys::data_keys(&backup, path)?
+    } else {
+        namespace::data_keys(&backup, None, passphrase)?
+    };
+    let objects = namespace::objects(&backup, &keys, &session.namespace);
     let name = Name::from_manifest(&backup.inspection.manifest).to_string();
     // The Secrets must not stay on the disk if the restore is interrupted.
     drop(backup);
     drop(directory);
+    if is_local && keys.is_empty() && objects.is_err() {
+        let read = BackupContents::of_namespace(session, &name, takes_single_objects).await;
+        return read.context("a copy of a local snapshot has no keys, so a server has to read it");
+    }
+    let objects = objects?;
     let file = path.display();
     let namespace = &session.namespace;
     let saved_namespace =

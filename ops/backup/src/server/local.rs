@@ -3,7 +3,7 @@
 //! ```text
 //! local-snapshots/kontiki-*.backup   taken when [`plan`] says so, and before an [`upgrade`]
 //!                 keyring            the store's current keyring, for older snapshots ([`keys`])
-//!                 release.json       what the last start was allowed to write
+//!                 release.json       what the last start was allowed to write, and its snapshot
 //! ```
 //!
 //! A snapshot has the store's files and no key, so it reveals what the store does, and needs the
@@ -34,10 +34,11 @@ use tokio::{sync::Mutex, time::sleep};
 use self::plan::{Disk, NoRoom};
 pub use self::upgrade::VersionLimit;
 use super::{
-    destination::Upload,
+    destination::{Destination, Upload},
     directory::{self, Directory, PARTIAL},
     line::Line,
     name::{Name, Stored},
+    select,
 };
 
 const FOLDER: &str = "local-snapshots";
@@ -93,9 +94,10 @@ impl LocalSnapshots {
 
     async fn run(&self) {
         let take = || async {
-            if let Err(error) = self.take("an upgrade").await {
+            let taken = self.take("an upgrade").await.inspect_err(|error| {
                 tracing::warn!("the upgrade goes on without a local snapshot: {error:#}");
-            }
+            });
+            taken.ok()
         };
         tokio::join!(self.limit.follow(&self.store, take), self.follow_keyring(), self.schedule());
     }
@@ -165,6 +167,24 @@ impl LocalSnapshots {
         Ok(all)
     }
 
+    /// Returns the last snapshot from before an upgrade, if it is still there.
+    pub(super) fn before_upgrade(&self) -> Option<Name> {
+        self.limit.snapshot().filter(|name| self.has(*name))
+    }
+
+    pub(super) fn has(&self, name: Name) -> bool {
+        self.path(name).is_file()
+    }
+
+    pub(super) fn path(&self, name: Name) -> PathBuf {
+        self.folder().join(name.to_string())
+    }
+
+    /// Returns the folder as a place to read backups from.
+    pub(super) fn as_destination(&self) -> Destination {
+        Destination::Directory(self.directory.clone())
+    }
+
     pub(super) fn folder(&self) -> PathBuf {
         folder(&self.data_dir)
     }
@@ -198,11 +218,11 @@ impl LocalSnapshots {
         if all.is_empty() {
             return Ok(all);
         }
-        let kept = all.split_off(self.disk()?.surplus(&all));
-        for surplus in all {
-            self.directory.delete(surplus.name).await?;
+        for surplus in self.disk()?.surplus(&all, self.limit.snapshot()) {
+            self.directory.delete(surplus).await?;
+            all.retain(|stored| stored.name != surplus);
         }
-        Ok(kept)
+        Ok(all)
     }
 
     fn disk(&self) -> Result<Disk> {
@@ -223,9 +243,22 @@ pub(crate) fn is_local(inspection: &Inspection) -> bool {
 
 /// Returns the newest snapshot of a stopped server.
 pub(crate) fn newest(data_dir: &Path) -> Option<Name> {
-    let mut all = directory::find(&folder(data_dir), "").ok()?;
+    of_stopped_server(data_dir).ok()?.pop().map(|stored| stored.name)
+}
+
+/// Returns the file of a stopped server that a user means by `latest`, a time or a name.
+pub(crate) fn select(data_dir: &Path, wanted: &str) -> Result<PathBuf> {
+    let folder = folder(data_dir);
+    let stored = select::last(&of_stopped_server(data_dir)?, wanted).with_context(|| {
+        format!("without --backup-dir or --backup-s3-bucket, only {} is read", folder.display())
+    })?;
+    Ok(folder.join(stored.name.to_string()))
+}
+
+fn of_stopped_server(data_dir: &Path) -> Result<Vec<Stored>> {
+    let mut all = directory::find(&folder(data_dir), "")?;
     plan::sort(&mut all, None);
-    all.pop().map(|stored| stored.name)
+    Ok(all)
 }
 
 /// Returns the sentences that tell how to restore a damaged store, if it has a snapshot.

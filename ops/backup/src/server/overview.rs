@@ -87,6 +87,10 @@ impl Handler for Runs {
             read_only: self.is_read_only,
             left_out,
             local_folder: None,
+            before_upgrade: self
+                .local
+                .before_upgrade()
+                .map(|name| format!("{} on {}", self.local.path(name).display(), self.server)),
         })
     }
 }
@@ -112,9 +116,13 @@ impl Runs {
             };
             overview.runs.push(Run { order, generation: name.generation, result: Some(result) });
         } else if query.flag("backups") {
+            let before_upgrade = self.local.before_upgrade();
             let status = |Stored { name, .. }| BackupStatus {
                 name: name.to_string(),
                 time: name.time,
+                notes: Vec::from_iter(
+                    (before_upgrade == Some(name)).then(|| "before an upgrade".to_owned()),
+                ),
                 ..BackupStatus::default()
             };
             let snapshots = self.local.list().await.map_err(unavailable)?;

@@ -40,6 +40,7 @@ use super::{
     destination::Destination,
     inventory::Inventory,
     line::Line,
+    local::{self, LocalSnapshots},
     name::{Name, Stored},
     select,
     volumes::DamageReports,
@@ -92,6 +93,7 @@ struct Reader {
     data_dir: PathBuf,
     contents: Arc<BackupSource>,
     destination: Option<Arc<Destination>>,
+    local: Arc<LocalSnapshots>,
     damage: Arc<DamageReports>,
     /// A lock that lets only one unpacked backup at a time take space on the store's disk.
     unpacking: Arc<Mutex<()>>,
@@ -103,6 +105,7 @@ pub(super) fn start(
     config: &Server,
     contents: Arc<BackupSource>,
     destination: Option<Arc<Destination>>,
+    local: Arc<LocalSnapshots>,
     damage: Arc<DamageReports>,
 ) -> Option<Arc<dyn Backups>> {
     let data_dir = config.common.data_dir.clone();
@@ -113,6 +116,7 @@ pub(super) fn start(
         data_dir,
         contents,
         destination,
+        local,
         damage,
         unpacking: Arc::default(),
     };
@@ -216,8 +220,9 @@ impl Handler for Reader {
 impl Reader {
     fn destination(&self) -> Result<Arc<Destination>> {
         let destination = self.destination.clone();
-        destination
-            .context("this server has no backups: give it --backup-dir or --backup-s3-bucket")
+        destination.context(
+            "this server has no backups of volumes: give it --backup-dir or --backup-s3-bucket",
+        )
     }
 
     async fn lines(self, query: Query) -> Vec<Item> {
@@ -234,8 +239,15 @@ impl Reader {
     }
 
     async fn read(&self, backup: &str, query: &Query) -> Result<Vec<Item>> {
-        let destination = self.destination()?;
+        let Some(destination) = self.destination.clone() else {
+            return self.read_local(backup, query).await;
+        };
         let inventory = Inventory::read(&destination.impatient()).await?;
+        if Name::parse(backup)
+            .is_some_and(|name| !inventory.has_backup(name) && self.local.has(name))
+        {
+            return self.read_local(backup, query).await;
+        }
         let own = Line::own(&self.store, &self.data_dir).await?;
         let stored = select::in_line(&inventory.backups, backup, &own)?;
         let name = stored.name;
@@ -248,18 +260,45 @@ impl Reader {
         items.extend(self.warn_if_abandoned(&inventory, name).await?);
         let namespace = query.non_empty("namespace");
         items.extend(volumes_of(&destination, &inventory, &line, name, namespace).await?);
-        let Some(namespace) = namespace else { return Ok(items) };
-        let objects = self.objects(&destination, stored, namespace.to_owned()).await?;
+        items.extend(self.namespace(&destination, &inventory.backups, &line, stored, query).await?);
+        Ok(items)
+    }
+
+    /// Reads one of this server's local snapshots. Its volumes are found like those of a file.
+    async fn read_local(&self, backup: &str, query: &Query) -> Result<Vec<Item>> {
+        let snapshots = self.local.list().await?;
+        let line = Line::own(&self.store, &self.data_dir).await?;
+        let stored = select::in_line(&snapshots, backup, &line)
+            .context("the server that answers has no destination, only its local snapshots")?;
+        let name = stored.name.to_string();
+        let volumes = self.volumes_of_file(&name, query).await?;
+        let folder = self.local.as_destination();
+        let objects = self.namespace(&folder, &snapshots, &line, stored, query).await?;
+        Ok([Item::Name(name)].into_iter().chain(volumes).chain(objects).collect())
+    }
+
+    /// Returns the objects of the query's namespace in `stored`, which is one of `all`.
+    async fn namespace(
+        &self,
+        destination: &Destination,
+        all: &[Stored],
+        line: &Line,
+        stored: Stored,
+        query: &Query,
+    ) -> Result<Vec<Item>> {
+        let Some(namespace) = query.non_empty("namespace") else { return Ok(Vec::new()) };
+        let name = stored.name;
+        let objects = self.objects(destination, stored, namespace.to_owned()).await?;
         let Some(saved_namespace) = objects.first() else {
             bail!(
                 "{name} has no namespace {namespace:?}; give an earlier time or another name. {}",
-                select::overview(&inventory.backups)
+                select::overview(all)
             );
         };
         // A terminating namespace may be incomplete. That is acceptable with `--only`, which
         // reports missing objects.
         if meta::is_deleting(saved_namespace) && !query.flag("only") {
-            let mut earlier = inventory.backups.iter().map(|stored| stored.name);
+            let mut earlier = all.iter().map(|stored| stored.name);
             let earlier = earlier.rfind(|other| *other < name && line.contains(other));
             let remedy = earlier.map_or("no earlier backup is left".to_owned(), |earlier| {
                 format!("restore the backup before it, {earlier}")
@@ -268,8 +307,7 @@ impl Reader {
                 "{namespace} was being deleted when {name} was taken, so parts are missing; {remedy}"
             );
         }
-        items.extend(objects.into_iter().map(Item::Object));
-        Ok(items)
+        Ok(objects.into_iter().map(Item::Object).collect())
     }
 
     /// Returns the volume backups that belong to a local backup file. `name` is the name that the
@@ -313,12 +351,17 @@ impl Reader {
             }
         })?;
         let own = kontiki_pki::Directory::new(&self.data_dir).load()?;
+        let local_file = self.local.path(stored.name);
         let read = move || -> Result<Vec<Value>> {
             let _lock = lock;
             let directory = tempfile::tempdir_in(scratch)?;
             let backup = Unpacked::new(file.path(), directory.path())?;
             drop(file);
-            let keys = namespace::data_keys(&backup, own.as_ref(), passphrase.as_deref())?;
+            let keys = if local::is_local(&backup.inspection) {
+                local::keys::data_keys(&backup, &local_file)?
+            } else {
+                namespace::data_keys(&backup, own.as_ref(), passphrase.as_deref())?
+            };
             namespace::objects(&backup, &keys, &name)
         };
         let objects = tokio::task::spawn_blocking(read).await?;

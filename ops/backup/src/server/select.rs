@@ -23,6 +23,11 @@ pub(crate) fn in_line(all: &[Stored], wanted: &str, line: &Line) -> Result<Store
     found.with_context(|| missing(all, wanted))
 }
 
+/// Selects among backups that are sorted by age.
+pub(super) fn last(all: &[Stored], wanted: &str) -> Result<Stored> {
+    fitting(all, wanted)?.pop().with_context(|| missing(all, wanted))
+}
+
 /// Selects a backup for a machine that has no cluster yet.
 pub(crate) async fn at_destination(destination: &Destination, wanted: &str) -> Result<Stored> {
     let all = Inventory::read(destination).await?.backups;
@@ -75,7 +80,7 @@ fn missing(all: &[Stored], wanted: &str) -> String {
 /// Describes the available backups for an error message. `all` must be sorted.
 pub(crate) fn overview(all: &[Stored]) -> String {
     if all.is_empty() {
-        return "The destination has no backups".to_owned();
+        return "There are no backups".to_owned();
     }
     let generations = all.chunk_by(|a, b| a.name.has_origin_of(&b.name));
     let spans =

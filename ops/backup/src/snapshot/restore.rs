@@ -1,5 +1,7 @@
 //! `kontiki snapshot restore`.
 
+mod orphans;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -46,7 +48,7 @@ pub struct Arguments {
     replace_store: bool,
     #[command(flatten)]
     location: LocationArguments,
-    /// A file; or `latest`, a time or a name in --backup-dir or --backup-s3-bucket
+    /// A file; or `latest`, a time or a name at the destination, or else among the local snapshots
     #[arg(value_name = "BACKUP")]
     path: PathBuf,
 }
@@ -72,15 +74,16 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
              backup, make sure that the other servers stay off, and give --replace-store"
         );
     }
+    let file =
+        local_snapshot(arguments, &directory.path)?.unwrap_or_else(|| arguments.path.clone());
     let downloaded =
-        download(&arguments.path, &arguments.location, &arguments.passphrase, &directory.path)
-            .await?;
+        download(&file, &arguments.location, &arguments.passphrase, &directory.path).await?;
     let passphrase = || arguments.passphrase.read();
-    let decrypted = encrypted_state::decrypt_file(&arguments.path, &directory.path, passphrase)?;
+    let decrypted = encrypted_state::decrypt_file(&file, &directory.path, passphrase)?;
     let copy = downloaded.as_ref().or(decrypted.as_ref());
-    let path = copy.map_or(arguments.path.as_path(), NamedTempFile::path);
+    let path = copy.map_or(file.as_path(), NamedTempFile::path);
     let opened = Opened { path, inspection: backup::inspect(path)? };
-    let file_name = arguments.path.file_name().unwrap_or_default().to_string_lossy();
+    let file_name = file.file_name().unwrap_or_default().to_string_lossy();
     let is_scheduled = (downloaded.is_some() || Name::parse(&file_name).is_some())
         && !local::is_local(&opened.inspection);
     let restored = match existing {
@@ -98,6 +101,22 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
          revision {}; start it with `kontiki server --data-dir {at}`",
         restored.before, restored.generation, restored.cluster, restored.revision
     ))
+}
+
+/// Returns the snapshot that `latest`, a time or a name means for a server without a destination.
+fn local_snapshot(arguments: &Arguments, data_dir: &Path) -> Result<Option<PathBuf>> {
+    let wanted = arguments.path.to_string_lossy();
+    let is_selector = !arguments.path.exists() && select::is_selector(&wanted);
+    if !arguments.replace_store
+        || !is_selector
+        || arguments.location.clone().into_location()?.is_some()
+    {
+        return Ok(None);
+    }
+    let file = local::select(data_dir, &wanted)?;
+    Output
+        .note(&format!("No destination is given. Reading the local snapshot {}.", file.display()));
+    Ok(Some(file))
 }
 
 /// Fills a new data directory.
@@ -174,6 +193,7 @@ fn replace_store(
     let scratch = super::scratch(data_dir)?;
     let unpacked = scratch.path().join("store");
     let (_, Restored { before, .. }) = backup::restore(opened.path, &unpacked, &state.node_name)?;
+    let about_volumes = orphans::advice(data_dir, &state.node_name, &unpacked)?;
     ensure!(
         keep_data_keys(data_dir, &unpacked, opened, &own, former.as_ref())?,
         "this server's keys do not decrypt the Secrets in the backup; give --passphrase-file, or \
@@ -185,6 +205,7 @@ fn replace_store(
     let (recovered, kept) = backup::recover(&survivor, &data_dir.join("store"), &state.node_name)?;
     save_founder(directory, state.node_name, cluster)?;
     recover::note_kept(kept.as_deref());
+    Output.note(&about_volumes);
     Ok(Restored { before, ..recovered })
 }
 

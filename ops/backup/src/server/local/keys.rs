@@ -7,15 +7,16 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::Result;
-use kontiki_apiserver::storage::Keys;
+use kontiki_apiserver::storage::{Keys, encryption::DataKey};
 use kontiki_base::backoff::Backoff;
 use kontiki_pki::{
     Directory, Secrets,
     keyring::{Encryption, Keyring, Progress},
 };
+use kontiki_raft::backup::Unpacked;
 
 use super::LocalSnapshots;
-use crate::server::record;
+use crate::server::{reader::namespace, record};
 
 const FILE: &str = "keyring";
 
@@ -61,6 +62,19 @@ impl LocalSnapshots {
         }
         Ok(())
     }
+}
+
+/// Returns the keys for the Secrets of a snapshot, which was unpacked from `file`. There are none
+/// unless that is in its server's data directory.
+pub(crate) fn data_keys(snapshot: &Unpacked, file: &Path) -> Result<Vec<DataKey>> {
+    let file = std::path::absolute(file)?;
+    let own = file.ancestors().nth(2).and_then(|data_dir| Directory::new(data_dir).load().ok()?);
+    let keys = namespace::data_keys(snapshot, own.as_ref(), None)?;
+    if !keys.is_empty() {
+        return Ok(keys);
+    }
+    let current = own.and_then(|own| next_to(&file, &own));
+    Ok(current.iter().flat_map(Encryption::data_keys).collect())
 }
 
 /// Returns the encryption keys for the Secrets of a snapshot, from the keyring next to it.

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use crate::server::{
     directory::{FREE_BYTES_MAX, FREE_SHARE},
     line::Line,
-    name::Stored,
+    name::{Name, Stored},
     plan,
 };
 
@@ -74,23 +74,29 @@ impl Disk {
         }
     }
 
-    /// Returns how many of the oldest snapshots are to be deleted. The newest always stays.
-    pub(super) fn surplus(self, sorted: &[Stored]) -> usize {
+    /// Returns the snapshots that are to be deleted. The newest always stays. The one from before an
+    /// upgrade does not count as one of the five, and is the last to give way.
+    pub(super) fn surplus(self, sorted: &[Stored], before_upgrade: Option<Name>) -> Vec<Name> {
         let taken: u64 = sorted.iter().map(|stored| stored.bytes).sum();
         let budget = self.available.saturating_add(taken) / SPACE_SHARE;
+        let mut ranked: Vec<&Stored> = sorted.iter().rev().collect();
+        let is_before_upgrade = |stored: &&Stored| Some(stored.name) == before_upgrade;
+        let count_max = COUNT_MAX + usize::from(ranked.iter().any(is_before_upgrade));
+        if let [_newest, older @ ..] = &mut ranked[..] {
+            older.sort_by_key(|stored| !is_before_upgrade(stored));
+        }
         let mut total = 0;
-        let affordable = sorted.iter().rev().take(COUNT_MAX).take_while(|stored| {
+        let affordable = ranked.iter().take(count_max).take_while(|stored| {
             total += stored.bytes;
             total <= budget
         });
-        sorted.len().saturating_sub(affordable.count().max(1))
+        ranked.iter().skip(affordable.count().max(1)).map(|stored| stored.name).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::name::Name;
 
     fn at(hour: i64) -> Timestamp {
         Timestamp::from_second(hour * 3_600).unwrap()
@@ -130,10 +136,21 @@ mod tests {
         {
             let sorted = vec![snapshot((1, 1, 1)); count];
             assert_eq!(
-                Disk::new(available, 1_000).surplus(&sorted),
+                Disk::new(available, 1_000).surplus(&sorted, None).len(),
                 expected,
                 "{count} {available}"
             );
+        }
+    }
+
+    #[test]
+    fn the_one_before_an_upgrade_stays_beside_five_until_the_disk_needs_the_room() {
+        let sorted = [1, 2, 3, 4, 5, 6, 7].map(|revision| snapshot((1, revision, 1)));
+        for (available, expected) in
+            [(900, &[2][..]), (30, &[6, 5, 4, 3, 2]), (0, &[1, 6, 5, 4, 3, 2])]
+        {
+            let surplus = Disk::new(available, 1_000).surplus(&sorted, Some(sorted[0].name));
+            assert_eq!(Vec::from_iter(surplus.iter().map(|name| name.revision)), expected);
         }
     }
 

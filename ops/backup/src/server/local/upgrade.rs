@@ -11,6 +11,8 @@ use kontiki_raft::{DATA_LEVEL, Store};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
+use crate::server::name::Name;
+
 const FILE: &str = "release.json";
 
 /// What may write to a store.
@@ -19,17 +21,23 @@ const FILE: &str = "release.json";
 struct Writer {
     release: String,
     cluster_version_max: u32,
+    /// The last snapshot that was taken for an upgrade.
+    snapshot: Option<String>,
 }
 
 impl Writer {
     fn this(cluster_version_max: u32) -> Writer {
-        Writer { release: env!("CARGO_PKG_VERSION").to_owned(), cluster_version_max }
+        Writer {
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster_version_max,
+            snapshot: None,
+        }
     }
 
     /// Reads the record. Releases without one knew cluster version 6 at most.
     fn load(folder: &Path) -> Writer {
         let text = std::fs::read(folder.join(FILE)).unwrap_or_default();
-        let unrecorded = || Writer { release: String::new(), cluster_version_max: 6 };
+        let unrecorded = || Writer { release: String::new(), ..Writer::this(6) };
         serde_json::from_slice(&text).unwrap_or_else(|_| unrecorded())
     }
 
@@ -97,13 +105,20 @@ impl VersionLimit {
     }
 
     /// Gives the store each wanted limit, after a snapshot if that is needed.
-    pub(super) async fn follow<F: Future>(&self, store: &Store, take_snapshot: impl Fn() -> F) {
+    pub(super) async fn follow<F: Future<Output = Option<Name>>>(
+        &self,
+        store: &Store,
+        take_snapshot: impl Fn() -> F,
+    ) {
         let mut changes = self.wanted.subscribe();
         loop {
-            let writer = Writer::this(*changes.borrow_and_update());
+            let mut writer = Writer::this(*changes.borrow_and_update());
             let former = Writer::load(&self.folder);
-            if writer.needs_snapshot_after(&former) {
-                take_snapshot().await;
+            writer.snapshot.clone_from(&former.snapshot);
+            if writer.needs_snapshot_after(&former)
+                && let Some(name) = take_snapshot().await
+            {
+                writer.snapshot = Some(name.to_string());
             }
             if writer != former {
                 writer.save(&self.folder);
@@ -113,6 +128,11 @@ impl VersionLimit {
                 return;
             }
         }
+    }
+
+    /// Returns the last snapshot that was taken for an upgrade. It may have been deleted since.
+    pub(super) fn snapshot(&self) -> Option<Name> {
+        Name::parse(&Writer::load(&self.folder).snapshot?)
     }
 
     fn apply(&self, store: &Store, limit: u32) {
@@ -131,7 +151,7 @@ mod tests {
 
     #[test]
     fn another_release_and_a_higher_limit_need_a_snapshot() {
-        let earlier = Writer { release: "0.0.1".to_owned(), cluster_version_max: 5 };
+        let earlier = Writer { release: "0.0.1".to_owned(), ..Writer::this(5) };
         for (former, expected) in [
             (Writer::this(5), false),
             (Writer::this(6), false),
