@@ -39,7 +39,7 @@ spec:
   containers:
   - name: web
     image: kontiki.dev/demo-web:v1
-    readinessProbe: {exec: {command: [/demo-web, env]}, periodSeconds: 1, timeoutSeconds: 10}
+    readinessProbe: {exec: {command: [/bin/demo-web, env]}, periodSeconds: 1, timeoutSeconds: 10}
 ";
 
 #[tokio::test(flavor = "multi_thread")]

@@ -63,6 +63,7 @@ const CHECKS: &[Check] = &[
 const NOTES: &[([u32; 3], &str)] = &[
     ([0, 5, 0], "Uploads without a length will be buffered: those of one address in up to half of what is free beyond 15 % of the disk. Larger ones are then streamed, and a full disk gives 503. If one must stream at once, give its Ingress or HTTPRoute the annotation kontiki.dev/proxy-request-buffering=off."),
     ([0, 5, 0], "In network policies, the label k8s-app=kontiki-ingress will admit only the proxy. Webhooks, aggregated APIs and pods in the host's network need an ipBlock with the nodes' addresses."),
+    ([0, 5, 0], "Local volumes will stop growing shortly before their disk's eviction threshold, by default from 82.5 % full on. Make room on fuller nodes."),
     ([0, 5, 0], "A new stored object may have 1.5 MiB, as with etcd. Programs that create larger ones will get 413."),
     ([0, 5, 0], "If backups have a passphrase, every restore of a new one will need it. Make sure that you have it."),
     ([0, 5, 0], "Backups with a destination and a passphrase will take local volumes too. Give the destination room, or set backup-volumes: false."),
