@@ -181,7 +181,7 @@ fn describe(subject: &str, activity: &Activity) -> Result<String> {
     }
 }
 
-/// Formats the progress as a line that is safe to print on a terminal.
+/// Formats the progress as a line.
 pub fn line(state: &Activity) -> String {
     state.to_string()
 }
